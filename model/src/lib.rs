@@ -9,19 +9,6 @@
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as view, gate and fence.
 
-/// Keeps moved modules available at their released paths.
-macro_rules! moved {
-    ($($old:ident => $($new:ident)::+,)+) => {
-        $(
-            #[deprecated(note = "this module has moved")]
-            #[doc(hidden)]
-            pub mod $old {
-                pub use crate::$($new)::+::*;
-            }
-        )+
-    };
-}
-
 pub mod claim;
 pub mod operations;
 pub mod parts;
@@ -34,33 +21,3 @@ pub mod sweep;
 pub mod trace;
 pub mod workbench;
 pub mod worlds;
-
-moved! {
-    block => worlds::blocks,
-    coordinator => operations::coordinator,
-    deletion => operations::deletion,
-    drain => worlds::rows::search::drain,
-    engine => search::engine,
-    history => search::history,
-    invariant => worlds::rows::search::invariant,
-    listing => operations::listing,
-    mermaid => story::mermaid,
-    operation => operations::operation,
-    rules => worlds::rules,
-    script => operations::script,
-    svg => story::svg,
-    sync => operations::sync,
-    transcript => claim::transcript,
-    value => operations::value,
-    walk => story::walk,
-    world => worlds::rows,
-}
-
-/// The search types and functions, at their released path.
-#[deprecated(note = "this module has moved")]
-#[doc(hidden)]
-pub mod check {
-    pub use crate::claim::{Report, Way};
-    pub use crate::search::check::{Engine, Failure, Search};
-    pub use crate::worlds::rows::search::{Trace, search};
-}

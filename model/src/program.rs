@@ -324,7 +324,3 @@ fn describe_strategy(size: &Size) -> String {
         (Search::Biased { walks, .. }, None) => format!("{walks} biased random walks"),
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::is_as_recorded as is_right;

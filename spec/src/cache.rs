@@ -28,7 +28,6 @@ enum Revalidation {
 
 /// What a request must do to use a cached value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Use {
     /// Nothing, because the value is valid.
     Valid,

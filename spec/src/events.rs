@@ -15,18 +15,6 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::NodeId;
 use crate::stamp::Stamp;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::DeliveryBarrier as Turn;
-#[doc(hidden)]
-pub use self::OrderQuery as Question;
-#[doc(hidden)]
-pub use self::OrderReply as Answer;
-#[doc(hidden)]
-pub use self::PendingChange as Note;
-#[doc(hidden)]
-pub use self::serve_query as answer;
-
 /// A node's record of a change to the row whose event has not been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PendingChange {
@@ -121,21 +109,6 @@ impl DeliveryBarrier {
     /// Whether the event may be delivered.
     pub fn is_clear(&self) -> bool {
         self.waits_for.is_empty()
-    }
-
-    #[doc(hidden)]
-    pub fn questions(&self) -> impl Iterator<Item = (NodeId, OrderQuery)> {
-        self.queries()
-    }
-
-    #[doc(hidden)]
-    pub fn hear(&mut self, from: NodeId, reply: OrderReply) {
-        self.on_reply(from, reply);
-    }
-
-    #[doc(hidden)]
-    pub fn has_come(&self) -> bool {
-        self.is_clear()
     }
 }
 

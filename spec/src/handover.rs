@@ -30,7 +30,6 @@ pub struct Fingerprint {
 
 /// A row as one owner has just read it from its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum OwnerRow {
     /// The owner has no value.
     Absent,
@@ -46,7 +45,6 @@ pub enum OwnerRow {
 
 /// What the state of one owner shows about a former owner's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Evidence {
     /// The owner has the value, with intact content.
     Intact,
@@ -62,7 +60,6 @@ pub enum Evidence {
 
 /// What a former owner does with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Verdict {
     /// It removes the value.
     Remove,

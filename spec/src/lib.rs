@@ -113,15 +113,3 @@ pub mod trace;
 pub mod upload;
 pub mod usage;
 pub mod version;
-
-#[deprecated(note = "use `digest::comparison`")]
-#[doc(hidden)]
-pub mod comparison {
-    pub use crate::digest::comparison::*;
-}
-
-#[deprecated(note = "use `digest::leaves`")]
-#[doc(hidden)]
-pub mod leaves {
-    pub use crate::digest::leaves::*;
-}

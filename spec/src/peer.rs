@@ -28,10 +28,6 @@ use crate::stamp::Stamp;
 use crate::version;
 use crate::version::page::{CurrentPage, VersionsPage};
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::CallReply as Answer;
-
 /// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Envelope {

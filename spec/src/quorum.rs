@@ -12,10 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::SurvivorLevel as Left;
-
 /// The ID of a storage node within a cluster: the first bytes of the hash of its key and its disk ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);

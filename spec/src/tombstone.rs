@@ -37,16 +37,6 @@ use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::register::{Cell, Content, Value};
 use crate::stamp::Stamp;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::SyncActivity as Inward;
-#[doc(hidden)]
-pub use self::floor_after_purge as forgotten;
-#[doc(hidden)]
-pub use self::may_purge as may_forget;
-#[doc(hidden)]
-pub use self::tombstone_ballot as deleted;
-
 /// The ballot that a replica reports for a row; zero if the row is missing.
 ///
 /// The floor must not be reported for a missing row, even if it is as high as the tombstone. That would prove that the
@@ -98,11 +88,6 @@ impl Periods {
         time_us - time_us % self.length_us
     }
 
-    #[doc(hidden)]
-    pub fn begin(self, time_us: u64) -> u64 {
-        self.start_of(time_us)
-    }
-
     /// The time of the oldest tombstones that are compared at `now_us`.
     pub fn compared_since(self, now_us: u64) -> u64 {
         self.start_of(now_us).saturating_sub(self.length_us)
@@ -139,11 +124,6 @@ impl Reports {
     /// The nodes that must report.
     pub fn reporters(&self) -> Vec<NodeId> {
         self.sets.members()
-    }
-
-    #[doc(hidden)]
-    pub fn wanted(&self) -> Vec<NodeId> {
-        self.reporters()
     }
 
     /// Records the ballot that `from` [reported](report).

@@ -368,11 +368,9 @@ pub(super) fn a2() -> Claim {
 }
 
 /// Adds local reads, and this number of comparisons.
-#[expect(deprecated, reason = "`LocalReads` cannot be built without `ages_tombstones`")]
 fn with_local_reads((script, mut setup): ScriptSetup, comparisons: u8) -> ScriptSetup {
     setup.local = Some(LocalReads {
         comparisons,
-        ages_tombstones: false,
         only: None,
     });
     (script, setup)

@@ -43,8 +43,6 @@ mod whole;
 
 use crate::operations::coordinator::Outcome;
 pub use crate::parts::{Claim, Counterexample, Effort, Mutant, Report, Size, Subject, WorldConfig};
-#[doc(hidden)]
-pub use crate::parts::{Particulars, Way};
 use crate::protocols;
 use crate::worlds::rows::State;
 

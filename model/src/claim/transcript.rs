@@ -76,7 +76,3 @@ impl Scenario {
         self.replay_in(&self.world()?)
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use crate::story::walk::Replayable as Told;

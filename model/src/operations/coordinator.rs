@@ -126,11 +126,6 @@ impl Move {
             Move::Gated(_) | Move::Done(_) => None,
         }
     }
-
-    #[doc(hidden)]
-    pub fn into_question(self) -> Option<(u32, Audience, Call)> {
-        self.into_request()
-    }
 }
 
 /// The result that a client receives.
@@ -372,10 +367,3 @@ where
         self.evidence
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    CallReply as Answer, Completion as Ended, DynValue as Plain, OutcomeMapper as Tell, PullReply as Given,
-    SharedCoordinator as Shared, StampReason as Why, ViewChange as Raised, row_request as asking,
-};

@@ -143,7 +143,3 @@ impl OutcomeMapper<ReadOutcome<RowValue>> for ReadMapper {
 fn evidence_of(found: Option<&Accepted<RowValue>>) -> Evidence {
     Evidence::At(found.map_or(Stamp::ZERO, |row| row.ballot))
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::OperationSpec as Order;

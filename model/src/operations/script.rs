@@ -225,7 +225,3 @@ impl fmt::Display for Kind {
         }
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::ScriptOp as Deed;

@@ -158,7 +158,3 @@ impl<R: Rules> Change<RowValue> for BucketChange<R> {
         })
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::{ConditionalChange as Guarded, RowValue as Cargo};

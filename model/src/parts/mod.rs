@@ -131,9 +131,6 @@ pub enum WorldConfig {
     Shares,
 }
 
-#[doc(hidden)]
-pub use self::WorldConfig as Particulars;
-
 /// The world of a size or of a mutant.
 pub enum Subject {
     /// Rows.
@@ -223,9 +220,6 @@ pub enum Counterexample {
     /// The transcript of a path in any other world. [`crate::program`] saves and replays such paths too.
     Told(String),
 }
-
-#[doc(hidden)]
-pub use self::Counterexample as Way;
 
 impl Claim {
     /// The world of the size with this title, or of the mutant with this name.

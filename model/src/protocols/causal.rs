@@ -117,7 +117,7 @@ impl Causal {
             Defect::AcceptsReplacedWrite => Some(Flaw::EarlyDotNotRecorded),
             Defect::ReadsMinority => Some(Flaw::ReadBelowQuorum),
         };
-        flaw.map_or_else(sound, without).take_effect();
+        flaw.map_or_else(sound, without).activate();
     }
 
     fn drive(

@@ -83,11 +83,6 @@ impl Log {
         self.0.iter().enumerate().skip(position)
     }
 
-    #[doc(hidden)]
-    pub fn from(&self, position: usize) -> impl Iterator<Item = (usize, &Record)> {
-        self.records_from(position)
-    }
-
     /// Whether `shorter` is a prefix of this log.
     pub fn extends(&self, shorter: &Log) -> bool {
         self.0.starts_with(&shorter.0)

@@ -54,12 +54,6 @@ impl Engine {
             (Engine::Stateright, _) => search,
         }
     }
-
-    /// The released name of [`Self::equivalent`].
-    #[doc(hidden)]
-    pub fn of(self, search: Search) -> Search {
-        self.equivalent(search)
-    }
 }
 
 /// The result of a search. `W` represents a counterexample.

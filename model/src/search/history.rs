@@ -50,11 +50,6 @@ pub fn is_valid(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
     })
 }
 
-#[doc(hidden)]
-pub fn holds(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
-    is_valid(entries, keys, mode)
-}
-
 /// An operation, restricted to one key.
 struct Event {
     op: OpIndex,

@@ -18,11 +18,6 @@ impl Names {
         Names(('A'..).take(replicas.into()).collect())
     }
 
-    #[doc(hidden)]
-    pub fn plain(replicas: u8) -> Self {
-        Self::letters(replicas)
-    }
-
     /// Names the nodes 0, 1, 2, …, for worlds whose messages refer to nodes by number.
     pub fn numbers(nodes: u8) -> Self {
         Names(('0'..).take(nodes.into()).collect())
@@ -153,7 +148,3 @@ pub(crate) fn wrap_words(text: &str, max_chars: usize) -> Vec<String> {
     }
     lines
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::NoteScope as Over;

@@ -6,7 +6,3 @@ pub mod mermaid;
 pub mod narrated;
 pub mod svg;
 pub mod walk;
-
-// Released names.
-#[doc(hidden)]
-pub use self::elements as told;

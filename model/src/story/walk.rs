@@ -172,7 +172,3 @@ impl Display for ReplayError {
 }
 
 impl std::error::Error for ReplayError {}
-
-// Released names.
-#[doc(hidden)]
-pub use self::Replayable as Told;

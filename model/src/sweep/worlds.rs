@@ -407,7 +407,6 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
     Subject::Versions(VersionWorld::new(script, setup, flaw))
 }
 
-#[expect(deprecated, reason = "`LocalReads` cannot be built without `ages_tombstones`")]
 fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, bucket: Bucket) -> Subject {
     let moves = [
         (Setting::Split, Moves::Split),
@@ -431,7 +430,6 @@ fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, buc
         purges,
         local: settings.has(Setting::LocalReads).then_some(LocalReads {
             comparisons: 8,
-            ages_tombstones: false,
             only: None,
         }),
         opening: "",

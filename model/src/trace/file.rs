@@ -49,11 +49,6 @@ impl TraceFile {
         }
     }
 
-    #[doc(hidden)]
-    pub fn named(name: String, bytes: Vec<u8>) -> Self {
-        Self::new(name, bytes)
-    }
-
     pub(super) fn is_version_7(&self) -> bool {
         self.bytes.starts_with(&MAGIC_7)
     }

@@ -379,10 +379,3 @@ impl Replay {
         node_state.file_number = number;
     }
 }
-
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    Mismatch as Wrong, ReplayCounts as Tally, ReplayReport as Replayed, TraceFile as Part,
-    read_directory as read_folder,
-};

@@ -40,7 +40,6 @@ pub struct ReplayReport {
 
 /// The result of a replay, including the counts that [`ReplayReport`] has no field for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FullReport {
     /// The first divergence in any record, and the counts of rows, layouts and blocks.
     pub report: ReplayReport,

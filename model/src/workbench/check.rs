@@ -14,7 +14,6 @@ use crate::worlds::rows::Fusion;
 
 /// The result of [`check`]. It is displayed with its counterexample.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Finding {
     /// The script, the guarantee and the faults.
     pub title: String,

@@ -175,9 +175,6 @@ pub struct Context<'a, M> {
     stores: u32,
 }
 
-#[doc(hidden)]
-pub use self::Context as Here;
-
 /// An outgoing message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent<M> {

@@ -26,30 +26,10 @@ pub mod state;
 pub mod trial;
 pub mod world;
 
-moved! {
-    chain => protocols::chain,
-    compare => protocols::compare,
-    consensus => protocols::consensus,
-    craq => protocols::craq,
-    elastic => protocols::elastic,
-    log => protocols::log,
-    primary => protocols::primary,
-    quorum => protocols::quorum,
-    register => protocols::register,
-    ring => protocols::ring,
-    run => workbench::measure::run,
-    sheet => workbench::measure::sheet,
-    zones => workbench::measure::zones,
-}
-
 use std::fmt::{self, Debug, Formatter};
 use std::hash::Hash;
 
 pub use check::{Finding, check};
-#[doc(hidden)]
-pub use context as here;
-#[doc(hidden)]
-pub use context::Context as Here;
 pub use context::{Config, Context, Nodes, Party, Place, Sent};
 use show::{fields, words};
 pub use state::State;

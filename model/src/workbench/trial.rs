@@ -217,9 +217,4 @@ impl FaultProfile {
             (_, _, Suspicion::Wrong) => "one node is removed, perhaps alive",
         }
     }
-
-    #[doc(hidden)]
-    pub fn about(self) -> &'static str {
-        self.description()
-    }
 }

@@ -53,9 +53,6 @@ pub struct FaultProfile {
     pub newcomers: u8,
 }
 
-#[doc(hidden)]
-pub use self::FaultProfile as Harm;
-
 /// The nodes that the configuration service can suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
@@ -82,9 +79,6 @@ pub enum Delivery {
     /// The responses are lost.
     Lost,
 }
-
-#[doc(hidden)]
-pub use self::Delivery as Hearing;
 
 /// A step of the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,11 +117,6 @@ impl Action {
             self,
             Action::Begin(_, Delivery::Lost) | Action::Deliver(_, Delivery::Lost)
         )
-    }
-
-    #[doc(hidden)]
-    pub fn loses_answer(self) -> bool {
-        self.loses_response()
     }
 }
 

@@ -6,7 +6,6 @@
 
 /// A case in which a claim does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Exception {
     /// Each attempt of an unconditional write can take effect.
     RepeatedPut,

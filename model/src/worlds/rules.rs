@@ -15,7 +15,7 @@ use trellis_spec::layout::{
 };
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{self, Accepted, Copied, Request, Served};
+use trellis_spec::register::{self, Request, Served};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{self, Reports, SyncActivity};
 
@@ -28,9 +28,6 @@ use crate::operations::value::RowValue;
 /// would otherwise be compiled once for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MutantRules;
-
-#[doc(hidden)]
-pub use self::MutantRules as Less;
 
 thread_local! {
     static DISABLED: Cell<Flaws> = const { Cell::new(Flaws::NONE) };
@@ -62,7 +59,7 @@ impl Rules for MutantRules {
 /// The protocol code of replicas and coordinators, under one choice of rules.
 pub trait Protocol: Send + Sync {
     /// Selects these rules for the current thread. A world must call this before it runs any protocol code.
-    fn take_effect(&self);
+    fn activate(&self);
     /// Applies the register's rule to one row. Worlds use it only to predict whether a request would change the row.
     fn serve(&self, admitted: &Admitted, stored: &StoredRow<RowValue>, request: &Request<RowValue>)
     -> Served<RowValue>;
@@ -82,9 +79,6 @@ pub trait Protocol: Send + Sync {
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets;
     /// The nodes from which a new owner pulls.
     fn sources(&self, knowledge: &Knowledge, node: NodeId, health: Health) -> Sources;
-    /// Copies a value that consensus has chosen into a row.
-    #[deprecated(note = "worlds copy rows with `trellis_spec::replica::serve`")]
-    fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue>;
     /// The proof that a node may treat `lo` as the oldest active layout, if there is one.
     fn certificate(
         &self,
@@ -109,34 +103,11 @@ pub trait Protocol: Send + Sync {
     /// Whether the reports allow a tombstone to be purged.
     fn allow(&self, reports: &Reports, tombstone: Stamp) -> bool;
     /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
-    fn forgotten(&self, cell: &register::Cell<RowValue>, floor: Stamp, tombstone: Stamp) -> Option<Stamp>;
+    fn floor_after_purge(&self, cell: &register::Cell<RowValue>, floor: Stamp, tombstone: Stamp) -> Option<Stamp>;
     /// Whether this guard is disabled. Worlds use it for guards that belong to the driver rather than to `spec`.
     fn lacks(&self, flaw: Flaw) -> bool;
     /// The same rules, with this guard disabled as well.
-    fn less(&self, flaw: Flaw) -> Arc<dyn Protocol>;
-}
-
-/// Descriptive names for the released methods of the trait.
-impl dyn Protocol {
-    /// Selects these rules for the current thread.
-    pub(crate) fn activate(&self) {
-        self.take_effect();
-    }
-
-    /// The same rules, with this guard disabled as well.
-    pub(crate) fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol> {
-        self.less(flaw)
-    }
-
-    /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
-    pub(crate) fn floor_after_purge(
-        &self,
-        cell: &register::Cell<RowValue>,
-        floor: Stamp,
-        tombstone: Stamp,
-    ) -> Option<Stamp> {
-        self.forgotten(cell, floor, tombstone)
-    }
+    fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol>;
 }
 
 /// The only partition of a world.
@@ -149,7 +120,7 @@ struct ProtocolWith<R> {
 }
 
 impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
-    fn take_effect(&self) {
+    fn activate(&self) {
         DISABLED.set(self.disabled);
     }
 
@@ -194,10 +165,6 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
         Sources::of::<R>(knowledge, node, PARTITION, health)
     }
 
-    fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue> {
-        cell.copy::<R>(value)
-    }
-
     fn certificate(
         &self,
         knowledge: &Knowledge,
@@ -233,7 +200,7 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
         reports.allow::<R>(ballot)
     }
 
-    fn forgotten(&self, cell: &register::Cell<RowValue>, floor: Stamp, ballot: Stamp) -> Option<Stamp> {
+    fn floor_after_purge(&self, cell: &register::Cell<RowValue>, floor: Stamp, ballot: Stamp) -> Option<Stamp> {
         tombstone::floor_after_purge::<RowValue, R>(cell, floor, ballot)
     }
 
@@ -241,7 +208,7 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
         R::lacks(flaw)
     }
 
-    fn less(&self, flaw: Flaw) -> Arc<dyn Protocol> {
+    fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol> {
         Arc::new(ProtocolWith {
             disabled: self.disabled.with(flaw),
             rules: PhantomData::<MutantRules>,

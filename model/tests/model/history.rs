@@ -3,7 +3,7 @@
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::{Condition, Key, OpIndex};
-use trellis_model::search::history::{Entry, holds};
+use trellis_model::search::history::{Entry, is_valid};
 use trellis_spec::register::WriteMode;
 
 fn entry(op: u8, kind: Kind, outcome: Outcome, after: u16) -> Entry {
@@ -25,8 +25,8 @@ fn read(op: u8, value: Option<u8>, after: u16) -> Entry {
 #[test]
 fn read_must_not_miss_an_acknowledged_write() {
     let write = entry(0, Kind::Write, Outcome::Wrote, 0);
-    assert!(holds(&[write.clone(), read(1, None, 0)], 1, WriteMode::Strict));
-    assert!(!holds(&[write, read(1, None, 0b1)], 1, WriteMode::Strict));
+    assert!(is_valid(&[write.clone(), read(1, None, 0)], 1, WriteMode::Strict));
+    assert!(!is_valid(&[write, read(1, None, 0b1)], 1, WriteMode::Strict));
 }
 
 #[test]
@@ -39,19 +39,19 @@ fn old_value_reappears_only_if_a_write_may_apply_twice() {
     let reads = [read(2, Some(0), 0), read(3, Some(1), 0b100), read(4, Some(0), 0b1100)];
     let mut history = vec![first, second];
     history.extend(reads);
-    assert!(!holds(&history, 1, WriteMode::Strict));
-    assert!(holds(&history, 1, WriteMode::Available));
+    assert!(!is_valid(&history, 1, WriteMode::Strict));
+    assert!(is_valid(&history, 1, WriteMode::Available));
     history[0].attempts = 1;
-    assert!(!holds(&history, 1, WriteMode::Available));
+    assert!(!is_valid(&history, 1, WriteMode::Available));
 }
 
 #[test]
 fn only_one_of_two_creators_succeeds() {
     let create = |op| entry(op, Kind::Put(Condition::Absent), Outcome::Wrote, 0);
-    assert!(!holds(&[create(0), create(1)], 1, WriteMode::Strict));
+    assert!(!is_valid(&[create(0), create(1)], 1, WriteMode::Strict));
     let rejected = entry(1, Kind::Put(Condition::Absent), Outcome::Refused(Some(OpIndex(0))), 0);
-    assert!(holds(&[create(0), rejected.clone()], 1, WriteMode::Strict));
-    assert!(!holds(
+    assert!(is_valid(&[create(0), rejected.clone()], 1, WriteMode::Strict));
+    assert!(!is_valid(
         &[entry(0, Kind::Put(Condition::Absent), Outcome::Wrote, 0b10), rejected],
         1,
         WriteMode::Strict
@@ -62,13 +62,13 @@ fn only_one_of_two_creators_succeeds() {
 fn no_write_is_acknowledged_in_a_deleted_bucket() {
     let dropped = entry(0, Kind::DropBucket, Outcome::Dropped, 0);
     let write = |after| entry(1, Kind::Write, Outcome::Wrote, after);
-    assert!(!holds(&[dropped.clone(), write(0)], 1, WriteMode::Strict));
-    assert!(!holds(&[dropped, write(1)], 1, WriteMode::Strict));
+    assert!(!is_valid(&[dropped.clone(), write(0)], 1, WriteMode::Strict));
+    assert!(!is_valid(&[dropped, write(1)], 1, WriteMode::Strict));
 }
 
 #[test]
 fn write_with_unknown_outcome_may_take_effect_late() {
     let write = entry(0, Kind::Write, Outcome::Unknown, 0);
     let history = [write, read(1, None, 0), read(2, Some(0), 0b10), read(3, Some(0), 0b110)];
-    assert!(holds(&history, 1, WriteMode::Strict));
+    assert!(is_valid(&history, 1, WriteMode::Strict));
 }

@@ -20,7 +20,6 @@ pub mod logging;
 pub mod ownership;
 pub mod real;
 pub mod secret_file;
-#[doc(hidden)]
 pub mod seeded;
 pub mod simulation;
 pub mod size;

@@ -165,7 +165,6 @@ impl Mesh {
     }
 
     /// Like [`Self::start`], but uses the secrets of `keychain` instead of the configured one.
-    #[doc(hidden)]
     pub fn start_with_keychain(config: MeshConfig, keychain: Arc<Keychain>) -> Arc<Self> {
         let MeshConfig {
             env,
@@ -216,7 +215,6 @@ impl Mesh {
     }
 
     /// Sets the addresses that this node had before it started. They are tried if it now has the address of a peer.
-    #[doc(hidden)]
     pub fn set_former_addresses(&self, addresses: Vec<String>) {
         self.shared.roster.set_former_addresses(addresses);
     }
@@ -244,13 +242,7 @@ impl Mesh {
         self.shared.incoming.source_address(peer)
     }
 
-    #[doc(hidden)]
-    pub fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
-        self.source_address(peer)
-    }
-
     /// The directions in which each peer is connected.
-    #[doc(hidden)]
     pub fn directions(&self) -> Vec<Directions> {
         let directions = self.shared.roster.all().into_iter().map(|peer| {
             let (outgoing, incoming) = (peer.calling(Lane::Control), self.shared.incoming.control(peer.id));
@@ -267,7 +259,6 @@ impl Mesh {
     }
 
     /// The pairs of nodes, among this one and its connected peers, that are connected through a relay.
-    #[doc(hidden)]
     pub fn relayed_links(&self) -> Vec<RelayedLink> {
         report::all_links(&self.shared)
     }

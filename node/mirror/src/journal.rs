@@ -18,7 +18,6 @@ use crate::session::Session;
 
 /// A step of a restore. It is recorded before the step is taken.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Mark<'a> {
     /// The keys and buckets of the configuration are being created.
     Configuration,

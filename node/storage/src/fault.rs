@@ -7,7 +7,6 @@ use rustix::io::Errno;
 
 /// Why storage is unusable, other than for lack of space. The text names no path, so that clients may see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StorageFault {
     /// The file system is mounted read-only.
     #[error("the file system is mounted read-only")]

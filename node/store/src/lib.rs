@@ -29,7 +29,6 @@
 
 pub mod access;
 pub(crate) mod api;
-#[doc(hidden)]
 pub mod assembly;
 pub mod buckets;
 pub mod common;

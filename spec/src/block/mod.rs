@@ -51,33 +51,3 @@ pub use removal::{
 pub use storing::{Data, Placing, PlacingStatus, StoreEvent, StorePayload, StoreReply, StoreStep, Stored, Storing};
 pub use sync::{PulledReference, Pulling};
 pub use unreadable::UnreadableSince;
-
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::DropOutcome as Dropped;
-#[doc(hidden)]
-pub use self::InquirySubject as Proposed;
-#[doc(hidden)]
-pub use self::PlacingStatus as Placed;
-#[doc(hidden)]
-pub use self::PulledReference as Pulled;
-#[doc(hidden)]
-pub use self::ReferenceState as Held;
-#[doc(hidden)]
-pub use self::RefersToBlocks as Names;
-#[doc(hidden)]
-pub use self::StoreEvent as KeepEvent;
-#[doc(hidden)]
-pub use self::StorePayload as Brought;
-#[doc(hidden)]
-pub use self::StoreReply as Kept;
-#[doc(hidden)]
-pub use self::UploadVerdict as UploadFate;
-#[doc(hidden)]
-pub use removal::{dropped, dropped_for, proposed_until};
-
-#[deprecated(note = "use `drop_reference`")]
-#[doc(hidden)]
-pub fn let_go(has_other_references: bool, now_us: u64) -> DropOutcome {
-    drop_reference(has_other_references, now_us)
-}

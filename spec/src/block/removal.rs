@@ -49,11 +49,6 @@ pub fn drop_if_dead(reference: &BlockReference, dead: &Dead, has_other_reference
     drop_if_covered(reference, dead.subject(), has_other_references, now_us)
 }
 
-#[doc(hidden)]
-pub fn dropped(reference: &BlockReference, dead: &Dead, has_other_references: bool, now_us: u64) -> DropOutcome {
-    drop_if_dead(reference, dead, has_other_references, now_us)
-}
-
 /// Like [`drop_if_dead`], but takes the subject of the proof instead of the proof.
 pub fn drop_if_covered(
     reference: &BlockReference,
@@ -66,16 +61,6 @@ pub fn drop_if_covered(
     } else {
         DropOutcome::Kept
     }
-}
-
-#[doc(hidden)]
-pub fn dropped_for(
-    reference: &BlockReference,
-    dead: &InquirySubject,
-    has_other_references: bool,
-    now_us: u64,
-) -> DropOutcome {
-    drop_if_covered(reference, dead, has_other_references, now_us)
 }
 
 /// Drops a reference unconditionally. `has_other_references` is whether the block has other references on this replica.
@@ -114,11 +99,6 @@ pub fn upload_verdict<R: Rules>(upload: &Upload) -> UploadVerdict {
         UploadState::Aborted if R::lacks(Flaw::UploadDecidesAlone) => UploadVerdict::UpToObject(0),
         UploadState::Completed(_) | UploadState::Aborted => UploadVerdict::UpToObject(upload.until),
     }
-}
-
-#[doc(hidden)]
-pub fn proposed_until<R: Rules>(upload: &Upload) -> UploadVerdict {
-    upload_verdict::<R>(upload)
 }
 
 #[cfg(test)]

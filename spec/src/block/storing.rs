@@ -111,11 +111,6 @@ impl<R: Rules> Storing<R> {
             ..self
         }
     }
-
-    #[doc(hidden)]
-    pub fn on_look(self, data: Data) -> Self {
-        self.on_data_checked(data)
-    }
 }
 
 /// An input to [`Storing`].
@@ -187,11 +182,6 @@ impl<R: Rules> Placing<R> {
     /// Records a replica's reply. Only its first reply counts.
     pub fn on_reply(&mut self, from: NodeId, reply: StoreReply) {
         self.replies.entry(from).or_insert(reply);
-    }
-
-    #[doc(hidden)]
-    pub fn on_kept(&mut self, from: NodeId, reply: StoreReply) {
-        self.on_reply(from, reply);
     }
 
     /// Records that `target` was sent a request to fetch the block from `source`. Returns whether `source` is known to

@@ -32,7 +32,6 @@ pub const RESTORED_UNTIL: u64 = 0;
 
 /// The blocks that one row lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BlockUse {
     /// The row, the version and the deadline of their references. A manifest page in the original format has none.
     pub owner: Option<(Address, VersionId, u64)>,

@@ -16,10 +16,6 @@ use super::leaves::{Digest, Leaf, LeafSet, Tree};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::DigestScope as Summed;
-
 /// The state that a digest of a partition of rows covers. A digest of a partition of blocks always covers all
 /// references, and whether their data is present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -94,21 +90,11 @@ impl Comparison<'_> {
         }
     }
 
-    #[doc(hidden)]
-    pub fn judge(self, roots: &BTreeMap<NodeId, Digest>, is_silent: impl Fn(NodeId) -> bool) -> Roots {
-        self.evaluate_roots(roots, is_silent)
-    }
-
     /// The leaves in which this node may be missing data, given its own summary and those of the other replicas.
     /// Returns `None` if there are too few summaries.
     pub fn suspect_leaves(self, reported: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
         let local = &reported.get(&self.me)?.tree;
         differing_leaves(local, reported, |is_counted| self.is_quorum(is_counted))
-    }
-
-    #[doc(hidden)]
-    pub fn doubtful(self, reported: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
-        self.suspect_leaves(reported)
     }
 
     fn is_quorum(self, is_counted: impl Fn(NodeId) -> bool) -> bool {

@@ -103,11 +103,6 @@ impl LeafSet {
         self
     }
 
-    #[doc(hidden)]
-    pub fn both(self, other: &LeafSet) -> Self {
-        self.intersection(other)
-    }
-
     /// The leaves in the set, in order.
     pub fn iter(&self) -> impl Iterator<Item = Leaf> {
         Leaf::all().filter(|leaf| self.has(*leaf))
@@ -180,11 +175,6 @@ impl Tree {
             .0
             .iter()
             .for_each(|(leaf, digest)| self.add_to_leaf(*leaf, salt(digest)));
-    }
-
-    #[doc(hidden)]
-    pub fn set_apart(&mut self, other: &Tree, node: NodeId) {
-        self.salt_leaves(other, node);
     }
 
     fn add_to_leaf(&mut self, leaf: Leaf, delta: u64) {

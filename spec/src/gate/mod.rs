@@ -58,16 +58,6 @@ pub use crate::row::Gate;
 pub use contents::{Contents, Table, admits_change, discard_request};
 pub use effect::ReadEffect;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::DeletionDecision as Fate;
-#[doc(hidden)]
-pub use self::GateOutcome as Held;
-#[doc(hidden)]
-pub use self::SwapOutcome as Swapped;
-#[doc(hidden)]
-pub use self::contents_are_dead as is_over;
-
 /// A gate as stored on one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GateState {

@@ -13,7 +13,6 @@ use crate::share::{Pieces, may_release};
 /// A block as one owner has just read it from its disk. An owner that is silent, or has a corrupt reference, supplies
 /// no such evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum OwnerBlock {
     /// The owner has no reference to the block, of any version.
     Unreferenced,

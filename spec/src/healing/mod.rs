@@ -38,7 +38,6 @@ pub enum RoleChange {
 
 /// The guard that prevents a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Blocker {
     /// An operator has suspended healing.
     Hold,

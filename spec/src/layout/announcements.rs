@@ -53,12 +53,6 @@ impl AnnouncementSet {
         is_new
     }
 
-    /// The released name of [`record`](Self::record).
-    #[doc(hidden)]
-    pub fn hear(&mut self, knowledge: &Knowledge, announcement: &Announcement) -> bool {
-        self.record(knowledge, announcement)
-    }
-
     /// Returns the certificate that raises the partition's oldest active layout the most, if there is one.
     pub fn certificate<R: Rules>(
         &self,
@@ -99,18 +93,6 @@ impl AnnouncementSet {
             .is_some_and(|latest_entry| entered < latest_entry);
         let proof = self.drop_proof::<R>(knowledge, me, partition);
         has_reentered || proof.is_some_and(|proof| proof.entered() >= entered)
-    }
-
-    /// The released name of [`is_obsolete`](Self::is_obsolete).
-    #[doc(hidden)]
-    pub fn is_over<R: Rules>(
-        &self,
-        knowledge: &Knowledge,
-        me: NodeId,
-        partition: Partition,
-        entered: LayoutVersion,
-    ) -> bool {
-        self.is_obsolete::<R>(knowledge, me, partition, entered)
     }
 
     fn drop_proof<R: Rules>(&self, knowledge: &Knowledge, me: NodeId, partition: Partition) -> Option<Droppable> {

@@ -86,11 +86,6 @@ impl LayoutRequirements {
         self
     }
 
-    #[doc(hidden)]
-    pub fn without(self, is_offline: impl Fn(NodeId) -> bool) -> Self {
-        self.without_offline(is_offline)
-    }
-
     /// Returns the successor of `newest` without an assignment.
     pub(super) fn draft_after(self, newest: &Layout, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
         Layout {
@@ -133,19 +128,9 @@ impl Layout {
         }
     }
 
-    #[doc(hidden)]
-    pub fn wanted(&self) -> LayoutRequirements {
-        self.requirements()
-    }
-
     /// The requirements of the layout's placement.
     pub fn placement_requirements(&self) -> Requirements {
         self.requirements_for(u32::try_from(self.assignment.len()).unwrap_or(u32::MAX))
-    }
-
-    #[doc(hidden)]
-    pub fn demand(&self) -> Requirements {
-        self.placement_requirements()
     }
 
     /// The history from which the layout's placement was computed. `before` is the preceding layout, if there is one.
@@ -157,11 +142,6 @@ impl Layout {
             barred: self.barred.clone(),
             pinned: BTreeSet::new(),
         }
-    }
-
-    #[doc(hidden)]
-    pub fn past(&self, before: Option<&Layout>) -> History {
-        self.placement_history(before)
     }
 
     /// The layout's placement, with its proof of optimality.

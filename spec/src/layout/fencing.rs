@@ -39,11 +39,6 @@ impl FencingState {
         self.tenure
     }
 
-    #[doc(hidden)]
-    pub fn part(self) -> Option<Tenure> {
-        self.tenure()
-    }
-
     /// Whether the sender and this node know different layouts under the same version, which only a forced layout can
     /// cause. `local_newest` and `sender_newest` identify the newest layout of this node and of the sender, and
     /// `requested` is the request's view.

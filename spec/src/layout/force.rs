@@ -100,12 +100,6 @@ impl Forced {
         self.lost.is_empty() && !self.doubtful.is_empty()
     }
 
-    /// The released name of [`assess`](Self::assess).
-    #[doc(hidden)]
-    pub fn judge(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
-        Self::assess(knowledge, epoch, lost)
-    }
-
     /// Also marks as doubtful the partitions whose transition still involves a lost node. A row there whose metadata is
     /// corrupt may then [revert](crate::register::loss::Loss::Revert).
     #[must_use]

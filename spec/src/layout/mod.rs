@@ -54,33 +54,3 @@ pub use sync_sources::{Health, Sources};
 pub use table::{Layout, LayoutHash, LayoutMark, LayoutVersion, Member, Partition};
 pub use update::{Contradiction, LayoutDelta, LayoutUpdate, apply_update};
 pub use view::{Admitted, Knowledge, LearnError, Learned, Refusal, View};
-
-// Released names of items that have been renamed.
-#[doc(hidden)]
-pub use announcements::AnnouncementSet as Heard;
-#[doc(hidden)]
-pub use announcements::retains_permanently as keeps_for_good;
-#[doc(hidden)]
-pub use create::LayoutRequirements as Wanted;
-#[doc(hidden)]
-pub use elect::CandidateError as Unfit;
-#[doc(hidden)]
-pub use elect::Nomination as Nominate;
-#[doc(hidden)]
-pub use elect::check_candidate as fit;
-#[doc(hidden)]
-pub use fencing::FencingState as Footing;
-#[doc(hidden)]
-pub use fencing::Tenure as Part;
-#[doc(hidden)]
-pub use sync_digests::DigestComparison as Compared;
-#[doc(hidden)]
-pub use sync_digests::needs_settling as is_set_apart;
-#[doc(hidden)]
-pub use sync_digests::row_digest as name_of;
-#[doc(hidden)]
-pub use update::LayoutDelta as News;
-#[doc(hidden)]
-pub use update::LayoutUpdate as Tiding;
-#[doc(hidden)]
-pub use update::apply_update as take_in;

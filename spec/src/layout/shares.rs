@@ -1,6 +1,6 @@
 //! The erasure code, the witness and the slots of a layout, which determine the [shares](crate::share) of its owners.
 //!
-//! The fields and the encoding of [`Layout`] are released, so these properties have no fields. The code and the witness
+//! The encoding of [`Layout`] is stored and hashed, so these properties have no fields. The code and the witness
 //! are *reserved tags* of the members, which start with a NUL character. With a code, each entry of the assignment is
 //! in the order of the slots. Other layouts therefore keep their bytes and their hashes.
 
@@ -131,7 +131,6 @@ impl Knowledge {
 
     /// Whether a node already has the blocks for its share in `next`, because the oldest active layout gives it that
     /// share or a copy. It keeps them until that layout is retired, even if it has left the partition.
-    #[doc(hidden)]
     pub fn retains_share(&self, next: &Layout, node: NodeId, partition: Partition) -> bool {
         let oldest = self.layout(self.view(partition).lo);
         let share = oldest.and_then(|oldest| oldest.share(node, partition));

@@ -78,11 +78,6 @@ impl DigestComparison {
         &self.remaining
     }
 
-    #[doc(hidden)]
-    pub fn left(&self) -> &LeafSet {
-        self.remaining_leaves()
-    }
-
     /// Called after the node has raised its [`floor`](Self::floor). Returns the proof to persist and announce if no
     /// leaves remain to be pulled.
     pub fn on_raised(&self) -> Option<Synced> {

@@ -100,11 +100,6 @@ impl Sources {
         self.without_damaged(self.pulled.members())
     }
 
-    #[doc(hidden)]
-    pub fn pulled(&self) -> Vec<NodeId> {
-        self.pull_nodes()
-    }
-
     /// Whether the syncing node pulls from no other node.
     pub fn is_only_source(&self) -> bool {
         self.pull_nodes() == [self.me]
@@ -113,11 +108,6 @@ impl Sources {
     /// The nodes to which requests to settle a row are sent.
     pub fn settle_nodes(&self) -> Vec<NodeId> {
         self.without_damaged(self.settled.members())
-    }
-
-    #[doc(hidden)]
-    pub fn settled(&self) -> Vec<NodeId> {
-        self.settle_nodes()
     }
 
     fn without_damaged(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {

@@ -144,11 +144,6 @@ impl Layout {
             .is_some_and(|entry| entry < entry_count)
     }
 
-    #[doc(hidden)]
-    pub fn is_of_blocks(&self, partition: Partition) -> bool {
-        self.is_block_partition(partition)
-    }
-
     /// All row and block partitions.
     pub fn partitions(&self) -> impl Iterator<Item = Partition> + use<> {
         self.row_partitions().chain(self.block_partitions())

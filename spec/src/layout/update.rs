@@ -94,11 +94,6 @@ impl LayoutDelta {
     pub fn is_empty(&self) -> bool {
         *self == LayoutDelta::default()
     }
-
-    #[doc(hidden)]
-    pub fn is_none(&self) -> bool {
-        self.is_empty()
-    }
 }
 
 #[cfg(test)]

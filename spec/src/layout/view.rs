@@ -292,12 +292,6 @@ impl Knowledge {
         }
     }
 
-    /// The released name of [`adopt_view`](Self::adopt_view).
-    #[doc(hidden)]
-    pub fn hear(&mut self, partition: Partition, view: View) {
-        self.adopt_view(partition, view);
-    }
-
     /// The layouts with this or a later version, oldest first.
     pub fn since(&self, version: LayoutVersion) -> impl Iterator<Item = &Layout> {
         self.layouts.range(version..).map(|(_, layout)| layout.as_ref())
@@ -331,12 +325,6 @@ impl Knowledge {
             view: self.view(partition),
             tenure,
         }
-    }
-
-    /// The released name of [`fencing_state`](Self::fencing_state).
-    #[doc(hidden)]
-    pub fn footing(&self, me: NodeId, partition: Partition) -> FencingState {
-        self.fencing_state(me, partition)
     }
 
     /// Epoch fencing: decides whether the node `me` can serve a request for `partition` that carries the view

@@ -24,12 +24,6 @@ use crate::register::{Accepted, Value};
 use crate::stamp::Stamp;
 pub use skip::{Skip, SkipStep, TombstoneRun, Tombstones};
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::ReplyFilter as Counted;
-#[doc(hidden)]
-pub use self::TombstoneRun as Deleted;
-
 /// One replica's reply to a range read. All state that it reports is durable when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Scanned<K, V> {
@@ -142,11 +136,6 @@ impl<K: Ord + Clone, V: Value> Page<K, V> {
             Some(repaired_row) => self.rows.insert(key.clone(), repaired_row),
             None => self.rows.remove(key),
         };
-    }
-
-    #[doc(hidden)]
-    pub fn repaired(&mut self, key: &K, repaired_row: Option<Accepted<V>>) {
-        self.resolve_suspect(key, repaired_row);
     }
 
     /// Whether the page shows the bucket to be empty, for a deletion. A live row on any counted replica makes it

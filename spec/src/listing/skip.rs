@@ -49,11 +49,6 @@ impl Tombstones {
         let sum = hash(key, fields);
         self.add_all(Tombstones { count: 1, sum });
     }
-
-    #[doc(hidden)]
-    pub fn take<V: Value>(&mut self, key: &[u8], accepted: &Accepted<V>, limit: u64) -> bool {
-        self.try_add::<V>(key, accepted, limit)
-    }
 }
 
 /// The run of tombstones at the start of a range on one replica. They are durable when this reply is sent.

@@ -163,11 +163,6 @@ impl<V: Value> Accepted<V> {
     pub fn with_ballot(self, ballot: Stamp) -> Self {
         Accepted { ballot, ..self }
     }
-
-    #[doc(hidden)]
-    pub fn under(self, ballot: Stamp) -> Self {
-        self.with_ballot(ballot)
-    }
 }
 
 impl<V: Value> Cell<V> {
@@ -180,11 +175,6 @@ impl<V: Value> Cell<V> {
     /// may have failed.
     pub fn has_open_promise(&self) -> bool {
         self.promised > self.ballot()
-    }
-
-    #[doc(hidden)]
-    pub fn is_outbid(&self) -> bool {
-        self.has_open_promise()
     }
 
     /// Serves one request. The caller must not send the reply until `changed`, and all state that the reply reports, is
@@ -239,11 +229,6 @@ impl<V: Value> Cell<V> {
     /// there is none.
     pub fn ballot_or_floor(&self, floor: Stamp) -> Stamp {
         self.accepted.as_ref().map_or(floor, |accepted| accepted.ballot)
-    }
-
-    #[doc(hidden)]
-    pub fn reports(&self, floor: Stamp) -> Stamp {
-        self.ballot_or_floor(floor)
     }
 
     fn accept<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, respects_promise: bool) -> Served<V> {

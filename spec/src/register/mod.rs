@@ -31,9 +31,5 @@ pub use read::{Read, ReadOutcome, may_settle_instead};
 pub use settle::{Settle, SettleOutcome};
 pub use write::{Write, WriteMode, WriteOutcome};
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::RoundRequest as Ask;
-
 #[cfg(test)]
 pub(crate) mod tests;

@@ -38,16 +38,6 @@ pub use swap::{Condition, Guard, Match, Swap};
 pub use upload::{Completion, Part, Upload, UploadState};
 pub use versioned::{ObjectChange, VersionedKey};
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::PURGEABLE_TABLES as FORGETTABLE;
-#[doc(hidden)]
-pub use self::is_purgeable as is_forgettable;
-#[doc(hidden)]
-pub use self::split_terminated_key as split_ended;
-#[doc(hidden)]
-pub use self::terminate_key as ended;
-
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Row {

@@ -83,11 +83,6 @@ impl Fence {
         };
         from.map(|from| KeySpan { from, to: None })
     }
-
-    #[doc(hidden)]
-    pub fn departed<R: Rules>(&self) -> Option<KeySpan> {
-        self.removable_keys::<R>()
-    }
 }
 
 impl From<Fence> for Header {

@@ -13,7 +13,6 @@ use super::moves::{Move, Stage};
 use crate::flaw::{Flaw, Rules};
 use crate::gate::GateState;
 use crate::quorum::{NodeId, ReplicaSets};
-use crate::register::Request;
 use crate::row::{BucketId, RowKey};
 use crate::stamp::Stamp;
 
@@ -106,11 +105,6 @@ impl ShardMap {
         self.moving.as_ref()
     }
 
-    #[doc(hidden)]
-    pub fn moving(&self) -> Option<&Move> {
-        self.current_move()
-    }
-
     /// The position of the shard that has a key.
     pub fn index_of(&self, key: &[u8]) -> usize {
         let above = self.shards.partition_point(|shard| *shard.start <= *key);
@@ -201,11 +195,6 @@ impl ShardMap {
         [self.bucket].into_iter().chain(others).collect()
     }
 
-    #[doc(hidden)]
-    pub fn counted(&self) -> Vec<ShardId> {
-        self.counted_ids()
-    }
-
     /// The shards whose gates follow the bucket's row. A deletion of the bucket takes them from the map as it was when
     /// the deletion started.
     pub fn gates(&self) -> Vec<ShardId> {
@@ -229,11 +218,4 @@ pub fn joint_quorum<R: Rules>(source: &ReplicaSets, destination: &ReplicaSets) -
     let destination = destination.iter().filter(|_| !R::lacks(Flaw::JointSkipsDestination));
     let destination = destination.map(|set| set.with_mapped_ids(destination_member));
     source.cloned().chain(destination).collect()
-}
-
-/// Whether a request may be sent to a new quorum after a change of the map or of the view. This is true of every
-/// request except a write-back.
-#[deprecated(note = "`register::Read` starts again when its quorum changes, so drivers need no check")]
-pub fn may_resend<V, R: Rules>(request: &Request<V>) -> bool {
-    !matches!(request, Request::WriteBack(_)) || R::lacks(Flaw::WriteBackFollowsMove)
 }

@@ -41,15 +41,9 @@ mod transfer;
 
 pub use fence::{Fence, Header};
 pub use keys::{KeySpan, ShardId, TABLES, object_key_of, relocate, row_bound, row_range, separator, shard_of_row};
-#[expect(deprecated, reason = "released items remain available")]
-pub use map::may_resend;
 pub use map::{Route, Shard, ShardMap, destination_member, joint_quorum};
 pub use message::{CopyResult, Cut, Request, Response};
 pub use moves::{Change, Move, MoverStep, Overlap, Rejected, SHARDS_MAX, Stage};
 pub use rebuild::{FrozenShard, Merge, RebuildContext, Rebuilt, is_frozen_version};
 pub use repair::{JointRepair, RepairRoute, RepairRouter, UnstoredVote};
 pub use transfer::{TransferPage, accepts_copies, is_copied, transfer_page};
-
-// Aliases for released names.
-#[doc(hidden)]
-pub use keys::object_key_of as position;

@@ -9,7 +9,7 @@ use crate::flaw::Sound;
 use crate::gate::GateState;
 use crate::layout::{LayoutVersion, Pulled};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use crate::register::{self, Accepted, Cell, Content, OpId};
+use crate::register::{Accepted, Cell, Content, OpId};
 use crate::row::{Address, BucketId, BucketState, Row, UploadId};
 use crate::stamp::Stamp;
 use crate::usage::Usage;
@@ -199,19 +199,6 @@ fn only_rows_that_a_quorum_holds_without_a_higher_promise_are_copied() {
 fn a_new_owner_accepts_copies_only_after_its_sync() {
     let accepted = [1, 2, 3].map(|synced| accepts_copies::<Sound>(LayoutVersion(2), LayoutVersion(synced)));
     assert_eq!(accepted, [false, true, true]);
-}
-
-#[test]
-#[expect(deprecated, reason = "released items remain available")]
-fn a_write_back_is_not_resent_to_another_quorum() {
-    let value = Accepted::<Row> {
-        ballot: Stamp::new(1, 0),
-        op: OpId::default(),
-        base: None,
-        content: Content::Tombstone,
-    };
-    assert!(may_resend::<_, Sound>(&register::Request::Write(value.clone())));
-    assert!(!may_resend::<_, Sound>(&register::Request::WriteBack(value)));
 }
 
 #[test]

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// An erasure code, k+m: any k of its k+m fragments determine a block. k never exceeds a majority of k+m, so every
 /// quorum can decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Code {
     /// 2+1.
     #[serde(rename = "2+1")]

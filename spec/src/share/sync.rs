@@ -49,14 +49,12 @@ pub fn is_lost<R: Rules>(found: Pieces, have_all_replied: bool) -> bool {
 /// Whether the pieces that a read has `found` are the remains of a failed upload, so that a sync waits for further
 /// owners only if a row uses the block. `have_sources_replied` is whether the read has reached the quorum from which the
 /// sync has pulled. That quorum can decode every acknowledged block, unless a disk has lost data.
-#[doc(hidden)]
 pub fn is_remnant<R: Rules>(found: Pieces, have_sources_replied: bool) -> bool {
     !found.is_empty() && is_lost::<R>(found, have_sources_replied)
 }
 
 /// The nodes that have replied to a search for a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Repliers {
     /// Every owner that has not been declared lost.
     All,

@@ -125,11 +125,6 @@ impl AttemptRun {
         let request = values::request(original, &mut |row| self.values.intern(row));
         self.events.push(Event::Sent(to, request));
     }
-
-    #[doc(hidden)]
-    pub fn sent(&mut self, to: NodeId, original: &Request<Row>) {
-        self.record_sent(to, original);
-    }
 }
 
 impl<A: Traced> Run<A> for AttemptRun {

@@ -39,11 +39,6 @@ impl ElectionRun {
     pub fn record_sent(&mut self, to: NodeId, original: &Request<Layout>) {
         self.events.push(Event::Sent(to, request(original, &mut Candidate::of)));
     }
-
-    #[doc(hidden)]
-    pub fn sent(&mut self, to: NodeId, original: &Request<Layout>) {
-        self.record_sent(to, original);
-    }
 }
 
 impl<R: Rules> Run<Election<Layout, R>> for ElectionRun {
@@ -117,17 +112,6 @@ impl ElectorStep {
             changed: served.changed.as_ref().map(|changed| cell(changed, &mut identify)),
             kept: replacement,
         }
-    }
-
-    #[doc(hidden)]
-    pub fn taken(
-        version: LayoutVersion,
-        stored: &Cell<Layout>,
-        original: &Request<Layout>,
-        served: &Served<Layout>,
-        replacement: Replacement,
-    ) -> Self {
-        Self::from_served(version, stored, original, served, replacement)
     }
 }
 

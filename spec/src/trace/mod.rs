@@ -57,40 +57,6 @@ pub use crate::block::{PlacingStatus, StoreEvent};
 pub use crate::gate::DeletionInput;
 pub use crate::replica::Openness;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::AttemptKind as Made;
-#[doc(hidden)]
-pub use self::FencingInput as Shown;
-#[doc(hidden)]
-pub use self::FencingRejection as TurnedAway;
-#[doc(hidden)]
-pub use self::PurgeContext as Grounds;
-#[doc(hidden)]
-pub use self::PurgeDecision as JudgedRow;
-#[doc(hidden)]
-pub use self::PurgeDecisionStep as JudgedStep;
-#[doc(hidden)]
-pub use self::PurgedRow as ForgottenRow;
-#[doc(hidden)]
-pub use self::Recorded as Watched;
-#[doc(hidden)]
-pub use self::RecordsInput as Notes;
-#[doc(hidden)]
-pub use self::RowCommit as Aftermath;
-#[doc(hidden)]
-pub use self::RowContext as Circumstances;
-#[doc(hidden)]
-pub use self::StoreRun as KeepRun;
-#[doc(hidden)]
-pub use self::UploadVerdictStep as FateStep;
-#[doc(hidden)]
-pub use self::ValueRef as Mention;
-#[doc(hidden)]
-pub use self::sync_reply as told;
-#[doc(hidden)]
-pub use crate::block::{KeepEvent, Placed};
-
 /// The first bytes of a trace file. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"TRELTRC\x08";
 
@@ -271,15 +237,5 @@ impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
             changed: changed.map(|changed| cell(changed, &mut intern)),
             values,
         }
-    }
-
-    #[doc(hidden)]
-    pub fn taken(
-        context: RowContext<'a>,
-        stored: &'a StoredRow<Row>,
-        original: &'a Request<Row>,
-        served: &'a Served<Row>,
-    ) -> Self {
-        Self::from_served(context, stored, original, served)
     }
 }

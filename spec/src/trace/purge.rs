@@ -76,11 +76,6 @@ impl PurgeDecision {
             reports,
         }
     }
-
-    #[doc(hidden)]
-    pub fn judge<R: Rules>(sets: &ReplicaSets, key: RowKey, tombstone: Stamp, reports: Vec<(NodeId, Stamp)>) -> Self {
-        Self::decide::<R>(sets, key, tombstone, reports)
-    }
 }
 
 /// The record of a replica purging the tombstone of a row.

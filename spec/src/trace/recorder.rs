@@ -80,11 +80,6 @@ impl<'a, M, R: Run<M>, S: Sink> Recorded<'a, M, R, S> {
         self.current_record(|| 0).map(append);
     }
 
-    #[doc(hidden)]
-    pub fn also(&mut self, append: impl FnOnce(&mut R)) {
-        self.record_event(append);
-    }
-
     /// The record in progress, if it can hold `rows` more rows. Otherwise, truncates and finishes the record.
     fn current_record(&mut self, rows: impl FnOnce() -> usize) -> Option<&mut R> {
         let log = self.log.as_mut()?;

@@ -99,16 +99,4 @@ impl PageStep {
             bound,
         }
     }
-
-    #[doc(hidden)]
-    pub fn read<'a, V: Shape + 'a>(
-        context: Reading,
-        from: RowKey,
-        limit: usize,
-        cells: impl IntoIterator<Item = &'a (RowKey, Cell<V>)>,
-        bound: Option<RowKey>,
-        kind: PageOf,
-    ) -> Self {
-        Self::from_cells::<V>(context, from, limit, cells, bound, kind)
-    }
 }

@@ -35,11 +35,6 @@ impl Values {
         value_ref(value, row)
     }
 
-    #[doc(hidden)]
-    pub fn mention(&mut self, row: &Row) -> ValueRef {
-        self.intern(row)
-    }
-
     /// Resolves a reference; `None` if it is out of range. If the inline body was present, an empty one stands in for
     /// it.
     pub fn get(&self, reference: ValueRef) -> Option<Row> {
@@ -64,11 +59,6 @@ impl<'a> Borrowed<'a> {
             self.0.len() - 1
         });
         value_ref(value, row)
-    }
-
-    #[doc(hidden)]
-    pub fn mention(&mut self, row: &'a Row) -> ValueRef {
-        self.intern(row)
     }
 }
 

@@ -75,11 +75,6 @@ impl Protection {
         }
     }
 
-    #[doc(hidden)]
-    pub fn check_loss<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
-        self.check_replacement::<R>(op, now_ms, skew_ms, bypass)
-    }
-
     /// Whether a writer can have read the value of `op` and then missed this lock.
     fn postdates(self, op: OpId) -> bool {
         let [a, b, c, d, e, f, g, h, ..] = op.0;

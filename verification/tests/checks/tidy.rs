@@ -20,8 +20,7 @@ const LONG_FILES: [(&str, &str); 3] = [
 
 /// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
 /// (`node/env/src/choices.rs`), so they cannot detect that such a field is lost.
-const SKIPPED_FIELD_FILES: [(&str, &str); 7] = [
-    ("model/src/worlds/shards/mod.rs", "the field is deprecated, and ignored"),
+const SKIPPED_FIELD_FILES: [(&str, &str); 6] = [
     ("node/admin/src/error.rs", "the status is in the HTTP response"),
     (
         "node/admin/src/layout/staged.rs",

@@ -21,7 +21,6 @@ const DESCRIPTION_CHARS_MAX: usize = 2_000;
 
 /// The numbers of checked records of K2V items, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ItemCounts {
     /// Requests that replicas served, and clean-ups of items. A clean-up removes an item's record of writes that were
     /// replaced before they arrived, once they have arrived.

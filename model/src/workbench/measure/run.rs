@@ -45,9 +45,6 @@ pub struct Measurement {
     pub most_from_one: u64,
 }
 
-#[doc(hidden)]
-pub use self::Measurement as Taken;
-
 impl<P: Protocol> Run<P> {
     /// Creates a simulation with three empty nodes.
     pub fn new(protocol: P, zones: Zones) -> Self {

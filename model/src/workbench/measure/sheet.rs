@@ -58,9 +58,6 @@ pub struct Availability {
     pub removed: Option<usize>,
 }
 
-#[doc(hidden)]
-pub use self::Availability as Survival;
-
 impl Costs {
     /// The number of round trips until the client receives the response.
     pub fn round_trips(&self) -> f64 {

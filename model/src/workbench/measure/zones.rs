@@ -71,11 +71,6 @@ impl Zones {
         self.node_zones.iter().map(|zone| self.names[*zone].as_str())
     }
 
-    #[doc(hidden)]
-    pub fn homes(&self) -> impl Iterator<Item = &str> {
-        self.node_zones()
-    }
-
     /// The zone of a node.
     pub(super) fn zone_of(&self, node: u8) -> usize {
         self.node_zones[usize::from(node)]

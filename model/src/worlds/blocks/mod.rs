@@ -54,13 +54,6 @@ pub use super::rows::block_replay::{BlockAction, BlockReplica, BlockScenario, Pr
 use crate::story::svg::picture;
 use crate::story::walk::Replayable;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BlockAction as Cue, BlockReplica as Holding, BlockScenario as Share, NodeReply as Answer,
-    StragglerTimeout as Patience,
-};
-
 /// The number of nodes that store the rows. They come first among the nodes.
 const ROW_REPLICAS: u8 = 3;
 /// The number of version numbers that are reserved for each client.

@@ -67,17 +67,8 @@ use super::rules::{PARTITION, Protocol, sound};
 use crate::operations::listing::Suspects;
 use crate::operations::script::Script;
 use crate::operations::value::{Body, OpIndex};
-#[doc(hidden)]
-pub use crate::story::elements::NoteScope as Over;
 pub use crate::story::elements::{Event, Line, Names, NoteScope, Party, Table};
 use crate::story::svg::picture;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AntiEntropy as Entropy, LayoutState as Seat, ReplayAction as Cue, ReplayPlan as Plot, ReplayStep as Beat,
-    ReplyDelivery as Heard, ReplySummary as Said, RequestKind as Ask, RequestSummary as Asked, RowContent as Held,
-};
 
 /// One configuration of a model.
 #[derive(Clone)]
@@ -239,11 +230,6 @@ impl World {
         self.sorted = false;
     }
 
-    #[doc(hidden)]
-    pub fn transit(&mut self, layouts: &[&[u8]]) {
-        self.set_layouts(layouts)
-    }
-
     /// The same world without symmetry reduction, so that every replica keeps its column and its name.
     pub fn unsorted(self) -> Self {
         World { sorted: false, ..self }
@@ -256,11 +242,6 @@ impl World {
             fusion: Fusion::Apart,
             ..self.unsorted()
         }
-    }
-
-    #[doc(hidden)]
-    pub fn apart(self) -> Self {
-        self.with_separate_replies()
     }
 
     /// The node ID of a column in an unsorted state.

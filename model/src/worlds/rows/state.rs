@@ -238,11 +238,6 @@ impl State {
         self.ops.iter().all(is_finished)
     }
 
-    #[doc(hidden)]
-    pub fn is_over(&self) -> bool {
-        self.has_finished()
-    }
-
     /// The outcomes of the operations that have returned.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.ops.iter().filter_map(|op| match &op.progress {

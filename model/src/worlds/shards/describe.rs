@@ -114,9 +114,7 @@ impl Narrated for ShardWorld {
                 let layouts = if knows_layouts { "" } else { " and the first layouts" };
                 note(actor, &format!("starts with map {map}{layouts}"))
             }
-            Action::StartRepair { actor, replica, .. } => {
-                note(actor, &format!("starts on {}", self.node(last, replica)))
-            }
+            Action::StartRepair { actor, replica } => note(actor, &format!("starts on {}", self.node(last, replica))),
             Action::StartPurge { actor, replica, row } => {
                 let (row, node) = (nth_row(last, replica, row), self.node(last, replica));
                 note(actor, &format!("starts to purge {row} on {node}"))

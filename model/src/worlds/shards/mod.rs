@@ -130,10 +130,6 @@ pub enum Action {
         actor: usize,
         /// The replica.
         replica: usize,
-        /// Ignored.
-        #[deprecated(note = "fences and gates are copied like other rows")]
-        #[serde(skip)]
-        stores_fence_last: bool,
     },
     /// A replica starts to purge a tombstone, by checking that all replicas hold it.
     StartPurge {
@@ -193,16 +189,6 @@ pub enum Fate {
     CrashAfterFence,
     /// The replica is full. It stores the view and the header, and replies with a vote that it has not stored.
     Unstored,
-}
-
-impl Action {
-    fn start_repair(actor: usize, replica: usize) -> Self {
-        Action::StartRepair {
-            actor,
-            replica,
-            stores_fence_last: false,
-        }
-    }
 }
 
 impl Partition {

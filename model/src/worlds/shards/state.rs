@@ -139,11 +139,11 @@ impl ShardWorld {
             }
             Role::Repairer => {
                 let replicas = (0..state.replicas.len()).filter(|replica| self.can_repair(state, *replica));
-                actions.extend(replicas.map(|replica| Action::start_repair(actor, replica)));
+                actions.extend(replicas.map(|replica| Action::StartRepair { actor, replica }));
             }
             Role::Comparer => {
                 let replicas = (0..state.replicas.len()).filter(|replica| self.can_compare(state, *replica));
-                actions.extend(replicas.map(|replica| Action::start_repair(actor, replica)));
+                actions.extend(replicas.map(|replica| Action::StartRepair { actor, replica }));
             }
             Role::Purger => {
                 for (replica, stored) in state.replicas.iter().enumerate() {
@@ -271,11 +271,11 @@ impl ShardWorld {
                 let is_client = matches!(job, Job::Client(operation) if !matches!(operation, Operation::DropBucket(_)));
                 state.starting = is_client.then_some(actor);
             }
-            Action::StartRepair { actor, replica, .. } if self.roles[actor] == Role::Comparer => {
+            Action::StartRepair { actor, replica } if self.roles[actor] == Role::Comparer => {
                 state.comparisons += 1;
                 self.start(state, actor, |context| Job::Compare(Comparer::new(context, replica)));
             }
-            Action::StartRepair { actor, replica, .. } => {
+            Action::StartRepair { actor, replica } => {
                 state.repairs += u8::from(!Self::needs_sync(state, replica));
                 self.start(state, actor, |context| {
                     context.endpoint.views = context.state.views;

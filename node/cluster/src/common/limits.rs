@@ -193,7 +193,6 @@ pub struct LimitError {
 impl Limits {
     /// The block size where large blocks would be slower or use too much memory. It is also the size of the ranges in
     /// which a download fetches large blocks.
-    #[doc(hidden)]
     pub fn small_block_bytes(&self) -> usize {
         self.block_bytes.min(1 << 20)
     }

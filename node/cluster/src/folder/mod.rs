@@ -254,7 +254,6 @@ impl NodeFolder {
 
 impl NodeName {
     /// An arbitrary node ID, for property tests.
-    #[doc(hidden)]
     pub fn arbitrary(choices: &mut Choices) -> Self {
         let (key, disk) = choices.any();
         Self { key: PeerId(key), disk }

@@ -17,7 +17,6 @@ pub(crate) type UnavailableBlocks = BTreeMap<PossibleHolders, LostBlocks>;
 /// The nodes that may have a block which no other node can supply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PossibleHolders {
     /// The nodes that do not reply, or do not serve requests.
     pub unreachable: BTreeSet<NodeId>,

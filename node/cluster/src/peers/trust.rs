@@ -263,7 +263,6 @@ impl PeerTrust {
     }
 
     /// Whether a majority has accepted this node, without waiting for that.
-    #[doc(hidden)]
     pub fn has_majority(&self) -> bool {
         self.state().has_majority
     }

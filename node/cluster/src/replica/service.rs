@@ -137,7 +137,6 @@ impl ReplicaService {
     }
 
     /// Also serves the requests that rotate the cluster secret.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_keychain(self, keychain: Arc<Keychain>) -> Self {
         ReplicaService(self.0, Some(keychain))

@@ -19,7 +19,6 @@ pub(super) enum Handshake {
 
 impl SimulatedNetwork {
     /// Sets the keychain of the current incarnation of a node.
-    #[doc(hidden)]
     pub fn set_keychain(&self, node: PeerId, keychain: Arc<Keychain>) {
         self.state(|state| state.keychains.insert(node, keychain));
     }

@@ -71,11 +71,6 @@ impl Faults {
             ..Self::none()
         }
     }
-
-    #[doc(hidden)]
-    pub fn many() -> Self {
-        Self::heavy()
-    }
 }
 
 /// The network between the nodes of a simulation.
@@ -172,11 +167,6 @@ impl SimulatedNetwork {
     /// Removes the cut of one direction.
     pub fn remove_cut(&self, from: PeerId, to: PeerId) {
         self.state(|state| state.cuts.remove(&(from, to)));
-    }
-
-    #[doc(hidden)]
-    pub fn mend(&self, from: PeerId, to: PeerId) {
-        self.remove_cut(from, to);
     }
 
     /// Removes all cuts, lags and faults.

@@ -40,13 +40,11 @@ impl Route {
 impl SimulatedNetwork {
     /// Puts a node behind a router that accepts no connections. Two such nodes connect only through a node without such
     /// a router. [`Self::heal`] keeps the router.
-    #[doc(hidden)]
     pub fn set_dials_out_only(&self, node: PeerId) {
         self.state(|state| state.routers.dial_out_only.insert(node));
     }
 
     /// The pairs of running nodes that are connected through a relay.
-    #[doc(hidden)]
     pub fn relayed_links(&self) -> Vec<RelayedLink> {
         let mut nodes = Vec::from_iter(self.state(|state| state.routers.dial_out_only.clone()));
         nodes.retain(|node| self.attached(*node).is_some());
@@ -65,7 +63,6 @@ impl SimulatedNetwork {
     }
 
     /// The number of times that a pair of nodes has moved to another relay.
-    #[doc(hidden)]
     pub fn relay_failovers(&self) -> u64 {
         self.state(|state| state.routers.failovers)
     }

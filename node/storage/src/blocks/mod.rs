@@ -52,11 +52,6 @@ impl Block {
         }
     }
 
-    #[doc(hidden)]
-    pub fn named(data: Bytes) -> Self {
-        Self::from_data(data)
-    }
-
     /// Creates a block with a hash supplied by another node. [`Blocks::put`] verifies it.
     pub fn received(name: BlockName, data: Bytes) -> Self {
         Self {
@@ -78,7 +73,6 @@ impl Block {
     }
 
     /// Lets the block use half of a disk's reserve, because storing it will free more space.
-    #[doc(hidden)]
     #[must_use]
     pub fn using_reserve(self) -> Self {
         Self {

@@ -107,11 +107,6 @@ impl DiskRows {
         self.engine.admission()
     }
 
-    #[doc(hidden)]
-    pub fn taking(&self) -> WriteAdmission {
-        self.write_admission()
-    }
-
     /// The free space that a write of this kind requires.
     pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
         self.engine.least_free_bytes(class)

@@ -73,11 +73,6 @@ impl BlockFiles {
         self.disks.statuses()
     }
 
-    #[doc(hidden)]
-    pub fn folders(&self) -> Vec<BlockDirectoryInfo> {
-        self.directories()
-    }
-
     /// The progress of the writes to each block directory that is online. This never waits for a disk.
     pub fn write_progress(&self) -> Vec<(PathBuf, WriteProgress)> {
         self.disks.write_progress()

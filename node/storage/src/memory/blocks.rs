@@ -127,21 +127,6 @@ impl MemoryBlockDisk {
         self.contents().blocks.keys().copied().collect()
     }
 
-    #[doc(hidden)]
-    pub fn set_away(&self, offline: bool) {
-        self.set_offline(offline);
-    }
-
-    #[doc(hidden)]
-    pub fn rot(&self, name: BlockName) -> bool {
-        self.corrupt(name)
-    }
-
-    #[doc(hidden)]
-    pub fn rotten(&self) -> Vec<BlockName> {
-        self.corrupt_blocks()
-    }
-
     fn contents(&self) -> MutexGuard<'_, Contents> {
         self.0.lock()
     }

@@ -303,26 +303,6 @@ impl MemoryDisk {
         self.contents().durable.get(key).cloned()
     }
 
-    #[doc(hidden)]
-    pub fn with(config: RowsConfig) -> Self {
-        Self::with_config(config)
-    }
-
-    #[doc(hidden)]
-    pub fn end(&self, seed: u64) {
-        self.cut_power_or_kill(seed);
-    }
-
-    #[doc(hidden)]
-    pub fn rot(&self, seed: u64) -> bool {
-        self.flip_bit_in_older_commit(seed)
-    }
-
-    #[doc(hidden)]
-    pub fn mend(&self) {
-        self.restore_flipped_bits();
-    }
-
     fn contents(&self) -> MutexGuard<'_, Contents> {
         self.0.lock()
     }

@@ -76,13 +76,11 @@ fn describe(failure: RotationFailure) -> &'static str {
 
 impl ClusterStore {
     /// This node's generations of the cluster secret.
-    #[doc(hidden)]
     pub fn keychain(&self) -> &Arc<Keychain> {
         self.access_keys.wrapping.keychain()
     }
 
     /// Replaces the cluster secret with one that only the members receive, and adds a version to every encryption key.
-    #[doc(hidden)]
     #[boxed]
     pub async fn rotate_cluster_secret(&self, membership: Membership) -> Result<(), RotationError> {
         self.switch_to_new_secret(membership).await?;
@@ -146,7 +144,6 @@ impl ClusterStore {
 
     /// Queries the members for whether they have switched, unless all are known to have, and records the result in the
     /// keychain. A member that is not connected is waited for during `resend_time`.
-    #[doc(hidden)]
     pub async fn survey_switched(&self, resend_time: Duration) {
         let state = self.keychain().state();
         if state.history().members().is_subset(&state.switched) {
@@ -159,7 +156,6 @@ impl ClusterStore {
     }
 
     /// The encryption keys whose newest version was created under an earlier cluster secret.
-    #[doc(hidden)]
     pub async fn outdated_encryption_keys(&self) -> Result<Vec<String>, StoreError> {
         let (wrapping, current) = (&self.access_keys.wrapping, self.keychain().generation());
         let stored = entries::list(&self.coordinator, document::KIND).await?;
@@ -176,7 +172,6 @@ impl ClusterStore {
     }
 
     /// The access keys whose secret was created under an earlier cluster secret.
-    #[doc(hidden)]
     pub async fn outdated_access_keys(&self) -> Result<Vec<OutdatedKey>, StoreError> {
         let (wrapping, current) = (&self.access_keys.wrapping, self.keychain().generation());
         let rows = system_table(&self.coordinator, &Address::access_key("").key).await?;
@@ -194,13 +189,11 @@ impl ClusterStore {
     }
 
     /// Whether a revoked node may know the secret of this key, or `used` is not the key's present secret.
-    #[doc(hidden)]
     pub async fn is_exposed_key(&self, id: &AccessKey, used: Option<&SecretAccessKey>) -> Result<bool, StoreError> {
         self.access_keys.is_exposed(id, used).await
     }
 
     /// Fails if this secret cannot be imported, because a revoked node may know it.
-    #[doc(hidden)]
     pub async fn check_imported_secret(&self, key: &NewKey) -> Result<(), StoreError> {
         let generation = self.access_keys.import_generation(key.id.as_str(), &key.secret);
         generation.await.map(drop)

@@ -158,7 +158,6 @@ impl ClusterStore {
     }
 
     /// Lists the buckets that were switched back to copies, whether or not their conversion has finished.
-    #[doc(hidden)]
     pub async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         self.buckets.formerly_coded_buckets().await
     }
@@ -354,7 +353,6 @@ impl ClusterStore {
     }
 
     /// Changes the name of an access key. Policies keep the IDs of their principals, but conditions see the new name.
-    #[doc(hidden)]
     pub fn rename_key(&self, id: &str, name: String) -> impl Future<Output = Result<KeySummary, KeyError>> {
         self.access_keys.rename_key(id, name)
     }

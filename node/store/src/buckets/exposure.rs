@@ -27,7 +27,6 @@ pub enum PublicObjects {
 
 /// The objects and versions whose ACLs give one key access.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SharedObjects {
     /// The key of the first object.
     pub first: String,
@@ -37,7 +36,6 @@ pub struct SharedObjects {
 
 /// The result of a search for the grantees of objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ObjectGrants {
     pub by_grantee: BTreeMap<AccessKey, SharedObjects>,
     /// Whether the bucket is too large to search within the timeout, so that grantees may be missing.

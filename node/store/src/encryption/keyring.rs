@@ -1,4 +1,4 @@
-//! The cluster's object encryption keys, which released type names call *secrets*. Each is an [entry](crate::api::entries)
+//! The cluster's object encryption keys, which the names of some types call *secrets*. Each is an [entry](crate::api::entries)
 //! that holds all of its versions, wrapped under the cluster secret.
 //!
 //! A rotation adds a version for new objects; existing objects stay readable. The default key has no entry until it is

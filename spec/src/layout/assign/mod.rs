@@ -49,14 +49,6 @@ use check::min_replicas;
 use problem::Problem;
 use repair::{Bottleneck, Solution, preferred, repair};
 
-// Released names of items that have been renamed.
-#[doc(hidden)]
-pub use requirements::History as Past;
-#[doc(hidden)]
-pub use requirements::NodeSpec as Offer;
-#[doc(hidden)]
-pub use requirements::Requirements as Demand;
-
 /// An assignment of partitions to nodes, with the proof that it is optimal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Placement {
@@ -96,11 +88,6 @@ impl Placement {
         };
         let partition = |nodes: &Vec<NodeId>| nodes.iter().map(index).collect();
         self.replicas.iter().map(partition).collect()
-    }
-
-    #[doc(hidden)]
-    pub fn as_places(&self, members: &[Member]) -> Option<Vec<Vec<u16>>> {
-        self.to_member_indices(members)
     }
 }
 

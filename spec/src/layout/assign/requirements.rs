@@ -71,11 +71,6 @@ impl Role {
         }
     }
 
-    #[doc(hidden)]
-    pub fn when(self, is_offline: bool) -> Self {
-        self.absent_if(is_offline)
-    }
-
     /// The capacity that is available for placement, in bytes. It is zero for a gateway or an absent node.
     pub fn capacity_bytes(self) -> u64 {
         match self {

@@ -16,7 +16,7 @@ use crate::stamp::Stamp;
 pub enum SyncStep<K, V, D = Synced> {
     /// Wait for more replies.
     Wait,
-    /// Request a page of rows from every node in [`Sources::pulled`], which can include this node.
+    /// Request a page of rows from every node in [`Sources::pull_nodes`], which can include this node.
     Pull {
         /// The number to pass back with the replies.
         round: u32,
@@ -28,7 +28,7 @@ pub enum SyncStep<K, V, D = Synced> {
     Raise(Stamp),
     /// Durably store these rows with [`Cell::copy`](crate::register::Cell::copy), and then call [`Sync::on_copied`].
     Copy(Vec<(K, Accepted<V>)>),
-    /// Send this request for the row to every node in [`Sources::settled`], including this node.
+    /// Send this request for the row to every node in [`Sources::settle_nodes`], including this node.
     Ask(K, RoundRequest<V>),
     /// Call [`Sync::again`] with a fresh stamp, after a backoff if there is contention.
     Again {

@@ -29,7 +29,6 @@ pub const TAG: u8 = 0x41;
 
 /// One entry of a trace that concerns K2V items.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ItemRecord {
     /// A replica read or changed the items of a partition.
     Replica(ReplicaStep),
@@ -101,7 +100,6 @@ pub struct ReplicaStep {
 
 /// The kind of a [`ReplicaStep`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ReplicaEvent {
     /// A read returned the values of this item row.
     Read(RowKey, Item),
@@ -127,7 +125,6 @@ pub enum ReplicaEvent {
 
 /// A rule of a replica, with its inputs and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Rule {
     /// [`Replica::serve_with_digests`].
     Serve {

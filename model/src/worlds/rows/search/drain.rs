@@ -20,10 +20,6 @@ use trellis_spec::layout::LayoutVersion;
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Action, Column, Disk, Fusion, Learning, Progress, Resend, Restamp, Settlers, State, World};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{operations_finish as it_drains, transition_finishes as it_moves_on};
-
 /// An upper bound on the steps of an operation without contention.
 const STEPS_MAX: usize = 100;
 

@@ -22,9 +22,6 @@ pub type Trace = Path<State, Action>;
 /// The path to a violation, or a description of its steps if it cannot be replayed.
 pub type FailureTrace = Result<Trace, String>;
 
-#[doc(hidden)]
-pub use self::FailureTrace as Way;
-
 /// Searches a world until the search is complete or a property is violated.
 pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
     match search {

@@ -114,11 +114,6 @@ impl World {
             .is_some_and(|nodes| nodes.contains(&(column as u8)))
     }
 
-    #[doc(hidden)]
-    pub fn holds(&self, version: LayoutVersion, column: usize) -> bool {
-        self.is_replica_in(version, column)
-    }
-
     pub(crate) fn has_transitions(&self) -> bool {
         self.layouts.len() > 1 || matches!(self.disk_loss, DiskLoss::Unnoticed | DiskLoss::Noticed)
     }

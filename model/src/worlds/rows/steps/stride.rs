@@ -53,11 +53,6 @@ impl Stride {
         self.steps[..before_last].iter().scan(from.clone(), step).collect()
     }
 
-    #[doc(hidden)]
-    pub fn way(&self, world: &World, from: &State) -> Vec<State> {
-        self.intermediate_states(world, from)
-    }
-
     fn involves(&self, op: u8) -> bool {
         let involves_op = |action: &Action| matches!(action, Action::Serve { op: other, .. } | Action::Hear { op: other, .. } if *other == op);
         self.steps.iter().any(involves_op)

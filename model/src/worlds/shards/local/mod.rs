@@ -36,9 +36,6 @@ use crate::worlds::versions::script::Object;
 pub struct LocalReads {
     /// The number of anti-entropy comparisons, in addition to one on every replica before the first operation.
     pub comparisons: u8,
-    /// Ignored.
-    #[deprecated(note = "the digests that renew a ledger cover tombstones of any age")]
-    pub ages_tombstones: bool,
     /// Restricts the check to one guarantee, so that a mutant is attributed to the claim that it violates.
     pub only: Option<Guarantee>,
 }

@@ -77,7 +77,6 @@ pub struct LossReport {
 /// The known losses of the cluster, with the versions that they affect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LossReport"))]
-#[non_exhaustive]
 pub struct VersionedLossReport {
     #[serde(flatten)]
     pub losses: LossReport,

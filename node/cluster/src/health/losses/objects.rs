@@ -67,7 +67,6 @@ pub struct LostObjects {
 /// A version of an object that has a block of which no replica remains.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct LostVersion {
     /// The name of the bucket. Null if it cannot currently be determined.
     pub bucket: Option<String>,

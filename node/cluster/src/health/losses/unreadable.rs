@@ -24,7 +24,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The objects that can be read only if one of the same nodes or disks returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct UnreadableObjects {
     /// The IDs of the unreachable nodes that may have their blocks.
     pub nodes: Vec<String>,
@@ -37,7 +36,6 @@ pub struct UnreadableObjects {
 /// A disk that a running node cannot read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct NeededDisk {
     /// The ID of the node.
     pub node: String,

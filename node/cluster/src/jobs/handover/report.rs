@@ -16,7 +16,6 @@ use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_stat
 /// Why a node still has data that it no longer serves. The default is that it has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HandoverReport {
     /// Whether some data has not been checked yet.
     pub is_checking: bool,

@@ -82,7 +82,6 @@ impl PeerTrust {
     }
 
     /// Waits until this node is rejected as an older copy or as a duplicate.
-    #[doc(hidden)]
     pub async fn until_stale(&self) {
         let mut changes = self.changes.subscribe();
         while !self.is_stale() {

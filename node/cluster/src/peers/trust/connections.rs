@@ -31,7 +31,6 @@ impl TrustState {
 
 impl PeerTrust {
     /// Records a new connection to or from a peer.
-    #[doc(hidden)]
     pub fn connected(&self, peer: PeerId) {
         let is_known = self.state().accepted_by.contains(&peer) || self.greeted.lock().contains_key(&peer);
         // Any other peer is checked before its first greeting.
@@ -86,13 +85,13 @@ impl PeerTrust {
         }
     }
 
-    #[doc(hidden)]
+    /// The state that a snapshot of a simulated node's memory contains.
     pub fn snapshot(&self) -> TrustSnapshot {
         let state = self.state().clone();
         TrustSnapshot(state, self.peer_logs().clone())
     }
 
-    #[doc(hidden)]
+    /// Restores the state from a snapshot of a simulated node's memory.
     pub fn roll_back(&self, snapshot: &TrustSnapshot) {
         self.state().clone_from(&snapshot.0);
         self.peer_logs().clone_from(&snapshot.1);

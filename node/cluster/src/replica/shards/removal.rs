@@ -1,4 +1,4 @@
-//! Removes the rows that have [departed](Fence::departed) from a shard, because their range has moved to another one.
+//! Removes the rows that have [departed](Fence::removable_keys) from a shard, because their range has moved to another one.
 
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;

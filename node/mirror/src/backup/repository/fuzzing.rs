@@ -10,7 +10,6 @@ use crate::backup::entry::{Details, Record, StoredItem, StoredVersion, header_ma
 
 /// Passes bytes to every parser, and panics if one misbehaves. Documents are also parsed without their encryption and
 /// compression, which would reject nearly every mutation.
-#[doc(hidden)]
 pub fn fuzz(data: &[u8]) {
     let (text, key) = (String::from_utf8_lossy(data), Key([7; 32]));
     let _ = (

@@ -55,7 +55,6 @@ impl ClusterStore {
     }
 
     /// Like [`Self::create_role_with`]. The role gets `id` if that is given, which must never have been used.
-    #[doc(hidden)]
     #[boxed]
     pub async fn create_role_with_id(
         &self,

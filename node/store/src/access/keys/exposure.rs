@@ -26,7 +26,6 @@ tokio::task_local! {
 impl ClusterStore {
     /// Runs a request, including the check of its sender. A secret that it imports counts as known since its arrival,
     /// because a node that is revoked meanwhile may have sent it.
-    #[doc(hidden)]
     pub fn with_arrival_generation<F: Future>(&self, request: F) -> impl Future<Output = F::Output> + use<F> {
         ARRIVAL_GENERATION.scope(self.access_keys.wrapping.keychain().generation(), request)
     }

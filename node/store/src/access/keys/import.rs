@@ -120,7 +120,6 @@ impl AccessKeys {
 
 impl ClusterStore {
     /// Like [`Self::import_key`], but the key has these permissions and this origin from the start.
-    #[doc(hidden)]
     pub async fn import_key_from(
         &self,
         name: &str,
@@ -135,19 +134,16 @@ impl ClusterStore {
 
     /// A keyed digest of a value that may be secret. It is the same on all nodes, and survives rotations of the cluster
     /// secret.
-    #[doc(hidden)]
     pub fn secret_digest(&self, value: &str) -> String {
         self.access_keys.wrapping.digest(0, value)
     }
 
     /// Sets an access key to expire at this time, in milliseconds since the Unix epoch, or never.
-    #[doc(hidden)]
     pub async fn set_key_expiry_time(&self, id: &str, expires_ms: Option<u64>) -> Result<KeySummary, KeyError> {
         self.access_keys.set_expiry_time(id, expires_ms).await
     }
 
     /// The ID and the secret of every access key, including those that cannot sign requests at present.
-    #[doc(hidden)]
     #[boxed]
     pub async fn export_key_secrets(&self) -> Result<Vec<NewKey>, StoreError> {
         let decrypt = |row: KeyRow| {

@@ -87,7 +87,6 @@ impl SecretWrapping {
     }
 
     /// Derives the keys from all secrets of a keychain, including those that it switches to later.
-    #[doc(hidden)]
     pub fn with_keychain(keychain: Arc<Keychain>) -> Self {
         SecretWrapping {
             generations: RwLock::new(derive_all(&keychain)),

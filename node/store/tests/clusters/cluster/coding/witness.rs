@@ -97,10 +97,10 @@ fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_f
                 cluster.await_files(&simulation, &body, true).await;
             }
             // The node drops its references, but cannot delete the files of an unavailable disk.
-            cluster.nodes[2].durable.blocks.set_away(true);
+            cluster.nodes[2].durable.blocks.set_offline(true);
             cluster.change_code(&simulation, &[0, 1, 3], None).await;
             simulation.sleep(10 * SECOND).await;
-            cluster.nodes[2].durable.blocks.set_away(false);
+            cluster.nodes[2].durable.blocks.set_offline(false);
             assert_eq!(cluster.nodes[2].durable.blocks.names().len(), 3);
             assert!(cluster.physical_rows(2, BLOCK_REFERENCES).is_empty());
             // The references arrive only after the conversion has scanned the empty partitions.
