@@ -6,25 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
-use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::trace::items::{self, ItemRecord};
 use trellis_spec::trace::{MAGIC, Record, ReplicaRecord, RowCommit, RowStep};
 
 use super::Mismatch;
-
-/// The header of a file in version 7 of the trace format. Its records have the current encoding, but its nodes ran
-/// [`Version7`].
-const MAGIC_7: [u8; 8] = *b"TRELTRC\x07";
-
-/// The rules of the releases that wrote version 7, without the protocol checks that were added later.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Version7;
-
-impl Rules for Version7 {
-    fn lacks(flaw: Flaw) -> bool {
-        matches!(flaw, Flaw::ClosedGatePromises | Flaw::WriteBackFollowsMove)
-    }
-}
 
 /// One file of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,10 +32,6 @@ impl TraceFile {
             name,
             bytes,
         }
-    }
-
-    pub(super) fn is_version_7(&self) -> bool {
-        self.bytes.starts_with(&MAGIC_7)
     }
 }
 
@@ -85,7 +66,7 @@ pub(super) struct Frames<'a> {
 
 impl<'a> Frames<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self, Mismatch> {
-        let rest = bytes.strip_prefix(&MAGIC).or_else(|| bytes.strip_prefix(&MAGIC_7));
+        let rest = bytes.strip_prefix(&MAGIC);
         // The node stopped before it had written the complete header.
         let rest = rest.or_else(|| MAGIC.starts_with(bytes).then_some(&[]));
         let rest =

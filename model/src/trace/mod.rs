@@ -30,7 +30,6 @@ mod rules;
 
 use std::collections::BTreeMap;
 
-use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Admitted;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::{
@@ -40,7 +39,7 @@ use trellis_spec::trace::{
 
 use counts::MachineCounts;
 pub use counts::ReplayCounts;
-use file::{Contents, Frames, Version7};
+use file::{Contents, Frames};
 pub use file::{TraceFile, read_directory};
 pub use items::ItemCounts;
 use items::Items;
@@ -62,8 +61,6 @@ struct Node {
     /// Whether the next snapshot of the layout state is the one taken at startup, or one taken later in the node's run.
     snapshot_position: SnapshotPosition,
     is_closed: bool,
-    /// Whether the current file has the header of version 7.
-    is_version_7: bool,
     rows: Rows,
     ballots: Ballots,
     layouts: Layouts,
@@ -87,10 +84,7 @@ impl Node {
     fn check_attempt(&self, node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
         self.layouts
             .check_replicas(node, (run.partition, run.view), &run.sets)?;
-        match self.is_version_7 {
-            true => attempt::replay::<Version7>(node, run),
-            false => attempt::replay::<Sound>(node, run),
-        }
+        attempt::replay(node, run)
     }
 
     fn check_listing(&self, node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
@@ -224,7 +218,6 @@ impl Replay {
         else {
             return Ok(());
         };
-        self.nodes.entry(node).or_default().is_version_7 = trace_file.is_version_7();
         for number in 1.. {
             let result = match frames.next().map_err(|mismatch| divergence_at(number, mismatch))? {
                 Contents::End => break,
@@ -271,10 +264,7 @@ impl Replay {
         let request = Request::new(node, step.partition, &step.key, step.shown);
         let admitted = node_state.admit(&request, Ok((step.view, step.entered)), &mut self.counts)?;
         if let Some(admitted) = &admitted {
-            let is_linked = match node_state.is_version_7 {
-                true => row_step::check::<Version7>(node, &mut node_state.rows, admitted, step, commit)?,
-                false => row_step::check::<Sound>(node, &mut node_state.rows, admitted, step, commit)?,
-            };
+            let is_linked = row_step::check(node, &mut node_state.rows, admitted, step, commit)?;
             self.counts.linked += u64::from(is_linked);
         }
         self.counts.steps += 1;

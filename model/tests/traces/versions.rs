@@ -1,4 +1,4 @@
-//! Traces in the current format version, and those of the releases that wrote format version 7.
+//! Traces that only a node without a guard of the protocol would write, and the version in the header of a trace.
 
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::register::Read;
@@ -56,10 +56,14 @@ fn replays_as(version: u8, entry: Entry) -> bool {
 }
 
 #[test]
-fn resent_write_back_is_accepted_only_in_version_7() {
-    assert!(replays_as(7, interrupted_read::<ResendsWriteBacks>()));
+fn resent_write_back_is_rejected() {
     assert!(!replays_as(8, interrupted_read::<ResendsWriteBacks>()));
     assert!(replays_as(8, interrupted_read::<Sound>()));
+}
+
+#[test]
+fn trace_of_another_version_is_rejected() {
+    assert!(!replays_as(7, interrupted_read::<Sound>()));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 
 use trellis_spec::block::Inquiry;
-use trellis_spec::flaw::{Rules, Sound};
+use trellis_spec::flaw::Sound;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::{Election, LayoutMark, Nomination};
 use trellis_spec::machine::Machine;
@@ -31,10 +31,10 @@ use crate::trace::{MachineCounts, Mismatch};
 type Output<N> = Step<N, Outcome<N>>;
 
 /// Replays all events of an attempt.
-pub(crate) fn replay<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
+pub(crate) fn replay(node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
     let (sets, rows) = (run.sets.clone(), &run.values);
     match &run.made {
-        AttemptKind::Read { fetch } => replay_on_rows(node, run, Read::<Row, R>::new(sets, *fetch)),
+        AttemptKind::Read { fetch } => replay_on_rows(node, run, Read::<Row, Sound>::new(sets, *fetch)),
         AttemptKind::Write {
             mode,
             op,
@@ -42,7 +42,7 @@ pub(crate) fn replay<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<Machine
             until,
         } => {
             let content = rows.resolve(|mut row| trace::content(content, &mut row))?;
-            replay_on_rows(node, run, Write::<Row, R>::new(*mode, sets, *op, content, *until))
+            replay_on_rows(node, run, Write::<Row, Sound>::new(*mode, sets, *op, content, *until))
         }
         AttemptKind::Conditional { op, swap, until } => {
             let swap = match swap {
@@ -52,13 +52,13 @@ pub(crate) fn replay<R: Rules>(node: NodeId, run: &AttemptRun) -> Result<Machine
                     content: rows.resolve(|mut row| trace::content(content, &mut row))?,
                 }),
             };
-            let attempt: Conditional<Row, RecordedChange, R> =
+            let attempt: Conditional<Row, RecordedChange, Sound> =
                 Conditional::new(sets, *op, RecordedChange(swap), *until);
             replay_on_rows(node, run, attempt)
         }
-        AttemptKind::Settle => replay_on_rows(node, run, Settle::<Row, R>::new(sets, 0)),
+        AttemptKind::Settle => replay_on_rows(node, run, Settle::<Row, Sound>::new(sets, 0)),
         AttemptKind::Inquiry { owner, version, until } => {
-            let attempt = Inquiry::<Row, R>::new(sets, owner.clone(), *version, *until);
+            let attempt = Inquiry::<Row, Sound>::new(sets, owner.clone(), *version, *until);
             replay_on_rows(node, run, attempt)
         }
     }

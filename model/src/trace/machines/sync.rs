@@ -76,13 +76,7 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
         match event {
             SyncEvent::Told(input, recorded) => {
                 driver.check_input(input)?;
-                let mut step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
-                // In earlier releases, the sync of one row ended with the announcement of the partition.
-                if driver.replayer.machine.settled_row().is_some()
-                    && *recorded == SyncStep::Done(run.sources.announcement())
-                {
-                    step = recorded.clone();
-                }
+                let step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
                 let describe_both = |expected: &Output, recorded: &Output| {
                     describe::differing(expected, recorded, describe_output, first_differing_row)
                 };

@@ -1,7 +1,7 @@
 //! Replays a [`RowStep`]: the record of one request that a replica served on one row. Only releases with trace format 7
 //! or older wrote such records.
 
-use trellis_spec::flaw::Rules;
+use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Admitted;
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::NodeId;
@@ -16,7 +16,7 @@ use crate::trace::machines::attempt::ValueTable;
 
 /// Replays a step whose request passed the check of its layout versions, and returns whether its row was already
 /// tracked.
-pub(crate) fn check<R: Rules>(
+pub(crate) fn check(
     node: NodeId,
     rows: &mut Rows,
     admitted: &Admitted,
@@ -25,7 +25,7 @@ pub(crate) fn check<R: Rules>(
 ) -> Result<bool, Mismatch> {
     let context = Context { node, step };
     let mismatch = &|expected: &str, recorded: &str| context.mismatch(expected, recorded);
-    context.replay::<R>(admitted)?;
+    context.replay(admitted)?;
     context.check_stored(commit.kept)?;
     let cell = step.values.resolve(|mut row| trace::cell(&step.cell, &mut row))?;
     let fetch = match &step.request {
@@ -57,7 +57,7 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
-    fn replay<R: Rules>(&self, admitted: &Admitted) -> Result<(), Mismatch> {
+    fn replay(&self, admitted: &Admitted) -> Result<(), Mismatch> {
         let (step, rows) = (self.step, &self.step.values);
         let stored = StoredRow {
             cell: rows.resolve(|mut row| trace::cell(&step.cell, &mut row))?,
@@ -65,7 +65,7 @@ impl Context<'_> {
             gate: step.gate,
         };
         let request = rows.resolve(|mut row| trace::request(&step.request, &mut row))?;
-        let served = serve_row::<Row, R>(admitted, &stored, step.now_us, step.skew_us, &request);
+        let served = serve_row::<Row, Sound>(admitted, &stored, step.now_us, step.skew_us, &request);
         let mut values = step.values.clone();
         let mut name_of = |row: &Row| values.intern(row);
         let reply = trace::reply(&served.reply, &mut name_of);
