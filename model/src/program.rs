@@ -227,7 +227,7 @@ fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn replay_traces(out: &mut impl Write, directory: &Path) -> io::Result<Outcome> {
     let mut failure = None;
     let parts = trace::read_directory(directory)?.map_while(|part| part.map_err(|error| failure = Some(error)).ok());
-    let report = trace::replay_all(parts);
+    let report = trace::replay(parts);
     if let Some(error) = failure {
         return Err(error);
     }

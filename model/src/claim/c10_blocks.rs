@@ -266,6 +266,7 @@ fn small(script: &'static str, description: &'static str, unique: usize, plan: P
         unique: Some(unique),
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 
@@ -286,8 +287,8 @@ fn large(
 
 /// The same size, in which replicas can also fetch the block from each other.
 fn relayed(mut size: Size) -> Size {
-    if let WorldConfig::Blocks(plan) = size.particulars {
-        size.particulars = WorldConfig::RelayedBlocks(plan);
+    if let WorldConfig::Blocks(plan) = &mut size.particulars {
+        plan.relays = true;
     }
     size
 }

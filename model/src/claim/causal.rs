@@ -392,6 +392,7 @@ fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize
         unique,
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 

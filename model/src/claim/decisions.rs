@@ -102,13 +102,13 @@ pub(super) fn uploads() -> Claim {
 }
 
 pub(super) fn unused_parts() -> Claim {
-    let mutant = |flaw, script| mutant(flaw, Topic::Completion, script);
+    let mutant = |flaw, script| mutant(flaw, Topic::UnusedParts, script);
     Claim {
         name: "unused-parts",
         sentence: "A part is collected before its object only if no stored object lists it and none ever will, even if a \
                    forced layout reopens the upload or loses its manifest.",
         source: "own",
-        sizes: vec![size(Topic::Completion, "u:ABBGF", 539)],
+        sizes: vec![size(Topic::UnusedParts, "u:ABBGF", 539)],
         mutants: vec![
             mutant(Flaw::ClaimedPartsTakenForFinal, "u:ABG"),
             mutant(Flaw::MissingPageListsNoParts, "u:AGF"),
@@ -118,7 +118,7 @@ pub(super) fn unused_parts() -> Claim {
 }
 
 pub(super) fn unreferenced() -> Claim {
-    let mutant = |flaw, script| mutant(flaw, Topic::Grace, script);
+    let mutant = |flaw, script| mutant(flaw, Topic::Unreferenced, script);
     Claim {
         name: "unreferenced",
         sentence: "A block whose reference a forced layout has lost is not deleted while a majority has an intact row that \
@@ -126,11 +126,11 @@ pub(super) fn unreferenced() -> Claim {
                    nor unless a layout was forced.",
         source: "own",
         sizes: vec![
-            size(Topic::Grace, "u:S", 38),
-            size(Topic::Grace, "ul:SRX", 24_890),
-            size(Topic::Grace, "us:SRX", 11_421),
-            size(Topic::Grace, "ud:SRG", 3_452),
-            size(Topic::Grace, "uo:S", 38),
+            size(Topic::Unreferenced, "u:S", 38),
+            size(Topic::Unreferenced, "ul:SRX", 24_890),
+            size(Topic::Unreferenced, "us:SRX", 11_421),
+            size(Topic::Unreferenced, "ud:SRG", 3_452),
+            size(Topic::Unreferenced, "uo:S", 38),
         ],
         mutants: vec![
             mutant(Flaw::QuorumProvesUnused, "us:S"),
@@ -153,7 +153,7 @@ pub(super) fn grace() -> Claim {
         sizes: vec![
             size(Topic::Grace, "1:VSTR", 15_605),
             size(Topic::Grace, "2:SSTR", 4_285),
-            size(Topic::Grace, "j:TJRG", 11_923),
+            size(Topic::JumpedClock, "j:TJRG", 11_923),
         ],
         mutants: vec![
             mutant(Flaw::DependentRowWithoutGrace, "1:VST"),
@@ -161,7 +161,7 @@ pub(super) fn grace() -> Claim {
             mutant(Flaw::SharedBlockGraceIgnored, "1:SST"),
             mutant(Flaw::EvictedGraceIgnored, "2:SST"),
             mutant(Flaw::StaleReadIgnoresShortGrace, "1:SST"),
-            mutant(Flaw::JumpEndsGrace, "j:JG"),
+            self::mutant(Flaw::JumpEndsGrace, Topic::JumpedClock, "j:JG"),
         ],
     }
 }
@@ -225,15 +225,15 @@ pub(super) fn lost_values() -> Claim {
 }
 
 pub(super) fn caches() -> Claim {
-    let mutant = |flaw, script| mutant(flaw, Topic::ReadModes, script);
+    let mutant = |flaw, script| mutant(flaw, Topic::Caches, script);
     Claim {
         name: "caches",
         sentence: "No response rests on a permission that was revoked a cache lifetime before its request started, or that \
                    the same node had revoked before, even if the request has used an expired entry.",
         source: "own",
         sizes: vec![
-            size(Topic::ReadModes, "c:TXRRRV", 12_776),
-            size(Topic::ReadModes, "c:TERRV", 1_485),
+            size(Topic::Caches, "c:TXRRRV", 12_776),
+            size(Topic::Caches, "c:TERRV", 1_485),
         ],
         mutants: vec![
             mutant(Flaw::RespondsBeforeConfirmation, "c:TXRV"),
@@ -253,9 +253,9 @@ pub(super) fn full_items() -> Claim {
         source: "own",
         sizes: vec![Size {
             about: "a full replica",
-            ..size(Topic::LostValues, "f:WWWDI", 3_497)
+            ..size(Topic::FullItems, "f:WWWDI", 3_497)
         }],
-        mutants: flaws.map(|flaw| mutant(flaw, Topic::LostValues, "f:WDI")).into(),
+        mutants: flaws.map(|flaw| mutant(flaw, Topic::FullItems, "f:WDI")).into(),
     }
 }
 
@@ -263,10 +263,10 @@ pub(super) fn page_settling() -> Claim {
     let about = "concurrent rows";
     let size = |script, states| Size {
         about,
-        ..size(Topic::Tenures, script, states)
+        ..size(Topic::PageSettling, script, states)
     };
     let mutant = |flaw, script| {
-        let size = nearest(Topic::Tenures, script);
+        let size = nearest(Topic::PageSettling, script);
         Mutant::rule(flaw, Size { about, ..size })
     };
     Claim {
@@ -289,11 +289,11 @@ pub(super) fn page_settling() -> Claim {
 }
 
 pub(super) fn handover() -> Claim {
-    let size = |script, states| Size {
+    let size = |topic, script, states| Size {
         about: "a former owner",
-        ..size(Topic::Tenures, script, states)
+        ..size(topic, script, states)
     };
-    let mutant = |flaw, script| mutant(flaw, Topic::Tenures, script);
+    let mutant = |flaw, script| mutant(flaw, Topic::Handover, script);
     Claim {
         name: "handover",
         sentence: "A former owner never removes the last intact copy of a block, or of an inline body that a quorum \
@@ -301,7 +301,11 @@ pub(super) fn handover() -> Claim {
                    It keeps a block that a copy shares with a dead version, and the blocks that a forced layout makes it \
                    retain. It removes a row or a block once the owners need nothing.",
         source: "own",
-        sizes: vec![size("h:WCHGB", 8_756), size("hl:WCH", 892), size("b:CXOHGF", 14_463)],
+        sizes: vec![
+            size(Topic::Handover, "h:WCHGB", 8_756),
+            size(Topic::Handover, "hl:WCH", 892),
+            size(Topic::SharedBlock, "b:CXOHGF", 14_463),
+        ],
         mutants: vec![
             mutant(Flaw::BlocksDroppedOnAnnouncement, "h:B"),
             mutant(Flaw::RowsDroppedOnAnnouncement, "h:CH"),
@@ -309,15 +313,15 @@ pub(super) fn handover() -> Claim {
             mutant(Flaw::PlaceholderTakenForReplacement, "h:CH"),
             mutant(Flaw::MixedEvidenceTrusted, "hl:WCH"),
             mutant(Flaw::PlaceholderProvesDead, "h:CG"),
-            mutant(Flaw::DeadVersionReleasesBlock, "b:CXH"),
+            self::mutant(Flaw::DeadVersionReleasesBlock, Topic::SharedBlock, "b:CXH"),
             Mutant::named(
                 "former-owner-collects",
                 "the garbage collector drops no reference in a partition that its node has left",
                 Flaw::DeadVersionReleasesBlock,
-                nearest(Topic::Tenures, "b:CXG"),
+                nearest(Topic::SharedBlock, "b:CXG"),
             ),
-            mutant(Flaw::SilentOwnerHasNoReference, "b:CXH"),
-            mutant(Flaw::RetainedReferenceCollected, "b:GF"),
+            self::mutant(Flaw::SilentOwnerHasNoReference, Topic::SharedBlock, "b:CXH"),
+            self::mutant(Flaw::RetainedReferenceCollected, Topic::SharedBlock, "b:GF"),
         ],
     }
 }
@@ -441,18 +445,18 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
     let description = match topic {
         Topic::Lifecycle => "lifecycle rules",
         Topic::Emptiness => "versions and items",
-        Topic::Completion => "completion",
+        Topic::Completion | Topic::UnusedParts => "completion",
         Topic::IdleUpload => "idle upload",
         Topic::Parts => "one part number",
-        Topic::Grace => "shared blocks",
-        Topic::ReadModes => "one site",
+        Topic::Grace | Topic::Unreferenced | Topic::JumpedClock => "shared blocks",
+        Topic::ReadModes | Topic::Caches => "one site",
         Topic::Pages => "two keys",
-        Topic::Tenures => "four layouts",
+        Topic::Tenures | Topic::Handover | Topic::SharedBlock | Topic::PageSettling => "four layouts",
         Topic::Upkeep => "one row",
-        Topic::LostValues => "one value",
+        Topic::LostValues | Topic::FullItems => "one value",
         Topic::HealingTimers => "timing",
         Topic::HealingGuards => "placement",
-        Topic::Resumed => "a snapshot includes memory",
+        Topic::Resumed | Topic::Adoptions => "a snapshot includes memory",
         Topic::LostRows => "corrupt replicas",
         Topic::Backup => "one repository",
     };

@@ -391,6 +391,7 @@ pub(super) fn size((script, setup): ScriptSetup, search: Search, unique: Option<
         unique,
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 

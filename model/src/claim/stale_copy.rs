@@ -37,7 +37,7 @@ pub(super) fn claim() -> Claim {
             decisions::size(Topic::Resumed, "wssbr:EGN", 160_177),
             Size {
                 about: "two adoptions",
-                ..decisions::size(Topic::Resumed, "a:WWRAANC", 2_095)
+                ..decisions::size(Topic::Adoptions, "a:WWRAANC", 2_095)
             },
             Size::stale_copy("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
         ],
@@ -51,9 +51,9 @@ pub(super) fn claim() -> Claim {
             decisions::mutant(Flaw::RunningIncarnationTrusted, Topic::Resumed, "wwr:EGN"),
             decisions::mutant(Flaw::ConnectionUnchecked, Topic::Resumed, "wwr:EGN"),
             decisions::mutant(Flaw::ReportUnchecked, Topic::Resumed, "wwr:EGN"),
-            decisions::mutant(Flaw::AdoptionAppliedAgain, Topic::Resumed, "a:WRANC"),
-            decisions::mutant(Flaw::EarlierAdoptionClearsRejection, Topic::Resumed, "a:WRANC"),
-            decisions::mutant(Flaw::PositionBeforeAdoptionRejects, Topic::Resumed, "a:WRANC"),
+            decisions::mutant(Flaw::AdoptionAppliedAgain, Topic::Adoptions, "a:WRANC"),
+            decisions::mutant(Flaw::EarlierAdoptionClearsRejection, Topic::Adoptions, "a:WRANC"),
+            decisions::mutant(Flaw::PositionBeforeAdoptionRejects, Topic::Adoptions, "a:WRANC"),
         ],
     }
 }

@@ -358,6 +358,7 @@ fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize
         unique,
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 

@@ -4,7 +4,6 @@
 //! must find a counterexample. This module builds the [world](crate::worlds) for either of them, and runs the search.
 
 mod erased;
-mod exception;
 mod mutant;
 mod size;
 
@@ -25,6 +24,7 @@ use crate::worlds::date::DateWorld;
 use crate::worlds::decisions::{DecisionWorld, Topic};
 use crate::worlds::derived_rows::DerivedRowWorld;
 use crate::worlds::events::EventWorld;
+use crate::worlds::exception::Exception;
 use crate::worlds::holds::HoldWorld;
 use crate::worlds::key_deletion::KeyWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
@@ -74,6 +74,8 @@ pub struct Size {
     pub took_s: Option<u32>,
     /// Whether the size is small enough for the tests.
     pub effort: Effort,
+    /// The documented exception that this size must show, by violating its claim.
+    pub exception: Option<Exception>,
 }
 
 /// The kind of world that a size uses, and the parameters of that world.
@@ -115,8 +117,6 @@ pub enum WorldConfig {
     StaleCopy,
     /// A lifecycle rule that a forced layout rolls back.
     Lifecycle,
-    /// Blocks that replicas can fetch from each other, with this plan of operations and faults.
-    RelayedBlocks(Plan),
     /// The requests about one key on one replica.
     ReplicaStep,
     /// A read that is concurrent with writers that never stop.
@@ -273,21 +273,20 @@ impl Size {
     pub fn subject(&self, flaw: Option<Flaw>) -> Subject {
         match self.particulars {
             WorldConfig::Rows(configure) => {
-                let mut world = self.build_row_world(configure).expecting(self.exception());
+                let mut world = self.build_row_world(configure).expecting(self.exception);
                 if let Some(flaw) = flaw {
                     world.protocol = world.protocol.without_guard(flaw);
                 }
                 Subject::Rows(Box::new(world))
             }
             WorldConfig::Blocks(plan) => Subject::Blocks(BlockWorld::new(plan, flaw)),
-            WorldConfig::RelayedBlocks(plan) => Subject::Blocks(BlockWorld::new(plan, flaw).with_relays()),
             WorldConfig::Events => Subject::Events(EventWorld::new(self.script, flaw)),
             WorldConfig::Date => Subject::Date(DateWorld::new(self.script, flaw)),
             WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
             WorldConfig::Revocation => Subject::Revocation(RevocationWorld::new(self.script, flaw)),
             WorldConfig::Shares => Subject::Shares(ShareWorld::new(self.script, flaw)),
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
-            WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
+            WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception)),
             WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
             WorldConfig::ReplicaStep => Subject::ReplicaStep(ReplicaStepWorld::new(self.script, flaw)),
             WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
@@ -297,10 +296,10 @@ impl Size {
             WorldConfig::Decision(topic) => Subject::Decision(DecisionWorld::new(topic, self.script, flaw)),
             WorldConfig::Attempts => Subject::Attempts(AttemptWorld::new(self.script, flaw)),
             WorldConfig::Versions(setup) => {
-                Subject::Versions(VersionWorld::new(self.script, setup, flaw).expecting(self.exception()))
+                Subject::Versions(VersionWorld::new(self.script, setup, flaw).expecting(self.exception))
             }
             WorldConfig::Causal(setup) => {
-                Subject::Causal(CausalWorld::new(self.script, setup, flaw).expecting(self.exception()))
+                Subject::Causal(CausalWorld::new(self.script, setup, flaw).expecting(self.exception))
             }
             WorldConfig::ItemIndex => Subject::ItemIndex(IndexWorld::new(self.script, flaw)),
             WorldConfig::Shards(setup) => Subject::Shards(ShardWorld::new(self.script, setup, flaw)),
@@ -317,10 +316,9 @@ impl Size {
     /// The expected verdict: whether the claim holds at this size, or is known to be violated.
     pub fn verdict(&self) -> Verdict {
         match self.particulars {
-            _ if self.exception().is_some() => Verdict::Broken,
+            _ if self.exception.is_some() => Verdict::Broken,
             WorldConfig::Rows(_)
             | WorldConfig::Blocks(_)
-            | WorldConfig::RelayedBlocks(_)
             | WorldConfig::Events
             | WorldConfig::Usage(_)
             | WorldConfig::Date

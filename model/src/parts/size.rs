@@ -5,6 +5,7 @@
 
 use super::{Effort, Size, WorldConfig};
 use crate::search::check::Search;
+use crate::worlds::exception::Exception;
 use crate::worlds::rows::World;
 use crate::worlds::usage::Layouts;
 
@@ -25,6 +26,7 @@ impl Size {
             unique: Some(unique),
             took_s: None,
             effort: Effort::Small,
+            exception: None,
         }
     }
 
@@ -81,6 +83,16 @@ impl Size {
         Size {
             particulars: WorldConfig::Usage(layouts),
             ..Size::events(script, description, unique)
+        }
+    }
+
+    /// Makes this size expect a violation of its claim because of `exception`, whose title becomes its description.
+    pub(crate) fn expects(self, exception: Exception) -> Self {
+        Size {
+            about: exception.title(),
+            unique: None,
+            exception: Some(exception),
+            ..self
         }
     }
 

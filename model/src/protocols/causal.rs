@@ -8,7 +8,7 @@
 //! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use trellis_spec::causal::{
-    self, Command, Dot, Entry, Input, ItemRows, Operation, Replica, Request, Response, Step, Value,
+    self, Command, ContentDigests, Dot, Entry, Input, ItemRows, Operation, Replica, Request, Response, Step, Value,
 };
 use trellis_spec::flaw::Flaw;
 use trellis_spec::gate::Gate;
@@ -180,9 +180,9 @@ impl Protocol for Causal {
             return;
         };
         self.select_rules();
-        let (mut response, batch) = node
-            .replica
-            .serve::<_, MutantRules>(&0, &node.rows, Gate::Open, &request);
+        let (mut response, batch) =
+            node.replica
+                .serve::<_, MutantRules>(&0, &node.rows, Gate::Open, &request, &ContentDigests::new());
         if !batch.is_empty() {
             node.replica.commit::<_, MutantRules>(&batch);
             batch.items.into_iter().for_each(|(_, change)| node.rows.commit(change));

@@ -56,7 +56,6 @@ fn trial(size: &Size) -> Option<Trial> {
         WorldConfig::Bench(trial) => Some(trial),
         WorldConfig::Rows(_)
         | WorldConfig::Blocks(_)
-        | WorldConfig::RelayedBlocks(_)
         | WorldConfig::Events
         | WorldConfig::Usage(_)
         | WorldConfig::Date

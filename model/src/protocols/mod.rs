@@ -93,6 +93,7 @@ fn keeps(
         unique: Some(unique),
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 

@@ -45,7 +45,7 @@ pub use items::ItemCounts;
 use items::Items;
 use machines::blocks::Blocks;
 use machines::{attempt, blocks, deletion, pages, sync};
-pub use report::{Divergence, FullReport, Mismatch, ReplayReport};
+pub use report::{Divergence, Mismatch, ReplayReport};
 use rules::elector::Ballots;
 use rules::fencing::Request;
 use rules::issuers::Issuers;
@@ -174,21 +174,15 @@ impl Node {
 
 /// Replays all steps in these files. The files of each node must be ordered by name.
 pub fn replay(files: impl IntoIterator<Item = TraceFile>) -> ReplayReport {
-    replay_all(files).report
-}
-
-/// Like [`replay`], but also returns the counts of K2V records.
-pub fn replay_all(files: impl IntoIterator<Item = TraceFile>) -> FullReport {
     let mut replay = Replay::default();
     let divergence = files
         .into_iter()
         .find_map(|trace_file| replay.replay_file(&trace_file).err());
-    let report = ReplayReport {
+    ReplayReport {
         tally: replay.counts,
+        items: replay.item_counts,
         divergence: divergence.map(|divergence| *divergence),
-    };
-    let items = replay.item_counts;
-    FullReport { report, items }
+    }
 }
 
 /// The state of a replay, across all nodes.

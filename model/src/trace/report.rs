@@ -32,19 +32,12 @@ pub struct Divergence {
 /// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplayReport {
-    /// How much was checked until the end or the first divergence.
+    /// The rows, layouts and blocks that were checked until the end or the first divergence.
     pub tally: ReplayCounts,
+    /// The K2V items that were checked until then.
+    pub items: ItemCounts,
     /// The first divergence.
     pub divergence: Option<Divergence>,
-}
-
-/// The result of a replay, including the counts that [`ReplayReport`] has no field for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FullReport {
-    /// The first divergence in any record, and the counts of rows, layouts and blocks.
-    pub report: ReplayReport,
-    /// The counts of K2V items.
-    pub items: ItemCounts,
 }
 
 impl Mismatch {
@@ -79,7 +72,11 @@ impl ReplayReport {
 
     /// Returns whether at least one record was checked and all records matched.
     pub fn is_good(&self) -> bool {
-        self.divergence.is_none() && self.tally.has_checked_any()
+        self.divergence.is_none() && (self.tally.has_checked_any() || self.has_items())
+    }
+
+    fn has_items(&self) -> bool {
+        self.items != ItemCounts::default()
     }
 }
 
@@ -101,33 +98,14 @@ impl Display for Divergence {
 
 impl Display for ReplayReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let items = match self.has_items() {
+            true => format!("\n{}", self.items),
+            false => String::new(),
+        };
         match &self.divergence {
-            Some(divergence) => write!(f, "{divergence}\nchecked before that: {}", self.tally),
+            Some(divergence) => write!(f, "{divergence}\nchecked before that: {}{items}", self.tally),
             None if !self.is_good() => f.write_str("there is nothing to check in this trace"),
-            None => write!(f, "all steps match: {}{}", self.tally, self.sampling_hint()),
-        }
-    }
-}
-
-impl FullReport {
-    /// Returns whether at least one record was checked and all records matched.
-    pub fn is_good(&self) -> bool {
-        self.report.is_good() || (self.report.divergence.is_none() && self.items != ItemCounts::default())
-    }
-}
-
-impl Display for FullReport {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let FullReport { report, items } = self;
-        match &report.divergence {
-            _ if *items == ItemCounts::default() => report.fmt(f),
-            Some(_) => write!(f, "{report}\n{items}"),
-            None => write!(
-                f,
-                "all steps match: {}\n{items}{}",
-                report.tally,
-                report.sampling_hint()
-            ),
+            None => write!(f, "all steps match: {}{items}{}", self.tally, self.sampling_hint()),
         }
     }
 }

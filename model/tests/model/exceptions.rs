@@ -13,7 +13,7 @@ const PAGE: &str = include_str!("../../../docs/concepts/consistency-and-durabili
 fn sizes() -> Vec<(&'static str, Exception, Size)> {
     let of_claim = |claim: claim::Claim| {
         let sizes = claim.sizes.into_iter();
-        sizes.filter_map(move |size| Some((claim.name, size.exception()?, size)))
+        sizes.filter_map(move |size| Some((claim.name, size.exception?, size)))
     };
     claim::all().into_iter().flat_map(of_claim).collect()
 }
@@ -34,7 +34,11 @@ fn a_size_that_expects_an_exception_is_violated_for_no_other_reason() {
     for (claim, exception, size) in sizes() {
         let title = size.title();
         if let Search::Biased { seed, .. } = size.search {
-            let tolerant = Size { about: "", ..size }.search_as(Search::Biased { seed, walks: 100 });
+            let tolerant = Size {
+                exception: None,
+                ..size
+            }
+            .search_as(Search::Biased { seed, walks: 100 });
             assert!(tolerant.failure.is_none(), "{claim} {title}: {:?}", tolerant.failure);
         } else {
             // In the world of rows, an exception has its own property.

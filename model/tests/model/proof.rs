@@ -28,7 +28,7 @@ fn check_edited(title: &str, (old, new): (&str, &str), limits: Limits) -> Report
     let system = System::parse(&text().replacen(old, new, 1)).expect("the edit is valid");
     let mut worlds = refinement::worlds().into_iter();
     let (_, world) = worlds.find(|(name, _)| name == title).expect("the size exists");
-    refinement::check(&system, title, &world, limits)
+    refinement::check(&system, title, &world, limits, &mut Premises::default())
 }
 
 /// Runs the binary with a temporary file in place of the argument `FILE`.
@@ -68,7 +68,7 @@ fn every_size_in_scope_refines_the_proved_system_and_every_action_and_premise_oc
         audits: 0,
     };
     for (title, world) in refinement::worlds() {
-        let report = refinement::check_with_premises(&system, &title, &world, limits, &mut premises);
+        let report = refinement::check(&system, &title, &world, limits, &mut premises);
         if let Some(counterexample) = report.counterexample {
             panic!(
                 "{title} violates {}\n{}",
@@ -114,7 +114,13 @@ fn complete_check_visits_the_same_states_as_the_model_checker() {
     ] {
         let claim = claim::find(name).unwrap();
         let size = claim.sizes.iter().find(|size| size.title() == title).unwrap();
-        let report = refinement::check(&system, title, &size.world().unwrap(), NEAREST);
+        let report = refinement::check(
+            &system,
+            title,
+            &size.world().unwrap(),
+            NEAREST,
+            &mut Premises::default(),
+        );
         assert!(report.complete && report.counterexample.is_none(), "{report:?}");
         assert_eq!(Some(report.states), size.unique);
     }
@@ -142,7 +148,13 @@ fn violations_of_mutants_are_caused_by_their_flaws() {
     };
     for mutant in claim::all().into_iter().flat_map(|claim| claim.mutants) {
         if mutant.flaw.is_some() && mutants::COVERED.iter().any(|(name, _)| *name == mutant.name) {
-            let report = refinement::check(&system, mutant.name, &mutant.size.world().unwrap(), limits);
+            let report = refinement::check(
+                &system,
+                mutant.name,
+                &mutant.size.world().unwrap(),
+                limits,
+                &mut Premises::default(),
+            );
             assert!(report.counterexample.is_none(), "{report:?}");
         }
     }
@@ -153,7 +165,7 @@ fn sync_that_is_its_own_only_source_settles_its_promises() {
     let (claim, title) = (claim::find("C6").unwrap(), "INM (A, then AB, syncs compare first)");
     let world = claim.subject(title).unwrap().rows().unwrap();
     assert!(refinement::is_in_scope(&world));
-    let report = refinement::check(&system(), title, &world, NEAREST);
+    let report = refinement::check(&system(), title, &world, NEAREST, &mut Premises::default());
     assert!(report.counterexample.is_none(), "{report:?}");
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trellis_model::trace::{FullReport, TraceFile, replay_all};
+use trellis_model::trace::{ReplayReport, TraceFile, replay};
 use trellis_spec::causal::sync::{SourcePage, SyncStep};
 use trellis_spec::causal::{
-    Batch, Command, Dot, Input, ItemChange, ItemRows, Operation, Outcome, Replica, Request, Response, Step, Token,
-    Value,
+    Batch, Command, ContentDigests, Dot, Input, ItemChange, ItemRows, Operation, Outcome, Replica, Request, Response,
+    Step, Token, Value,
 };
 use trellis_spec::flaw::Sound;
 use trellis_spec::gate::Gate;
@@ -60,7 +60,9 @@ impl Node {
 
     fn write(&mut self, number: u64) {
         let (key, rows, request) = (KEY.to_vec(), self.rows.clone(), Request::Write(value(number)));
-        let (response, batch) = self.replica.serve::<_, Sound>(&key, &rows, Gate::Open, &request);
+        let (response, batch) =
+            self.replica
+                .serve::<_, Sound>(&key, &rows, Gate::Open, &request, &ContentDigests::new());
         let rule = Rule::Serve {
             key,
             rows,
@@ -133,12 +135,12 @@ fn file(start: u64, records: &[ItemRecord]) -> TraceFile {
     file
 }
 
-fn replayed(records: &[ItemRecord]) -> FullReport {
-    replay_all([file(1, records)])
+fn replayed(records: &[ItemRecord]) -> ReplayReport {
+    replay([file(1, records)])
 }
 
 #[track_caller]
-fn assert_diverges(report: &FullReport, expected: &[&str]) {
+fn assert_diverges(report: &ReplayReport, expected: &[&str]) {
     assert!(!report.is_good(), "{report}");
     assert_contains(&report.to_string(), expected);
 }
@@ -245,7 +247,7 @@ fn crash_may_lose_only_writes_of_items_that_were_not_durable() {
         let mut restarted = after_writes(survivors);
         restarted.records.clear();
         restarted.write(9);
-        replay_all([file(1, &node.records), file(2, &restarted.records)])
+        replay([file(1, &node.records), file(2, &restarted.records)])
     };
     assert!(after_restart(&[1]).is_good() && after_restart(&[1, 2, 3]).is_good());
     assert_diverges(&after_restart(&[2]), &["durable before the crash"]);

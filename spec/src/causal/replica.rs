@@ -93,20 +93,11 @@ impl<K> Replica<K> {
 
 impl<K: Ord + Clone> Replica<K> {
     /// Serves a request whose [view](crate::layout::View) the replica has accepted. `rows` must include the content
-    /// that the request [needs](Request::needs_bytes). All values count as distinct towards the item's limits.
+    /// that the request [needs](Request::needs_bytes).
+    ///
+    /// Values with equal digests count once towards the item's limits. The digests can be empty unless the request is
+    /// a write that [needs](super::needs_digests) them.
     pub fn serve<B: Clone, R: Rules>(
-        &self,
-        key: &K,
-        rows: &ItemRows<B>,
-        gate: Gate,
-        request: &Request<B>,
-    ) -> (Response<B>, Batch<K, B>) {
-        self.serve_with_digests::<B, R>(key, rows, gate, request, &ContentDigests::new())
-    }
-
-    /// Like [`serve`](Self::serve), but values with equal digests count once towards the item's limits. The digests can
-    /// be empty unless the request is a write that [needs](super::needs_digests) them.
-    pub fn serve_with_digests<B: Clone, R: Rules>(
         &self,
         key: &K,
         rows: &ItemRows<B>,

@@ -60,7 +60,7 @@ pub(super) fn admin_requests(data: &[u8]) {
     {
         assert!(!error.to_string().is_empty());
     }
-    let requirements = staged.wanted(&newest);
+    let requirements = staged.requirements(&newest);
     if let Ok(proposal) = draft(&Knowledge::of(newest), requirements, &BTreeSet::new()) {
         assert!(proposal.next.check(Some(&proposal.newest)).is_ok());
     }

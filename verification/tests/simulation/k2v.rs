@@ -1,7 +1,7 @@
 //! Items of the K2V key-value API (docs/use/k2v.md) on simulated nodes: runs that must pass, and an injected bug that
 //! must be detected.
 
-use trellis_model::trace::replay_all;
+use trellis_model::trace::replay;
 use trellis_verification::simulation::{Counters, run_recorded};
 
 use crate::runs::{CHEAP, Runs, assert_good, require, require_events};
@@ -36,7 +36,7 @@ fn assert_claims_hold_and_traces_replay(runs: Runs) {
     let (counters, mut replayed) = (Counters::default(), [0; 8]);
     runs.until(|setup| {
         let (run, trace) = run_recorded(setup);
-        let report = replay_all(trace);
+        let report = replay(trace);
         assert_good(&run);
         assert!(report.is_good(), "{}\n{report}", run.setup);
         counters.add_all(&run.counters);
@@ -57,9 +57,11 @@ fn assert_lost_writes_detected(runs: Runs) {
     let (mut is_in_history, mut is_in_trace) = (false, false);
     runs.until(|setup| {
         let (run, trace) = run_recorded(setup);
-        let replay = replay_all(trace);
+        let report = replay(trace);
         is_in_history |= (run.violations.iter()).any(|violation| violation.starts_with("LostWrite"));
-        is_in_trace |= (replay.report.divergence).is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
+        is_in_trace |= report
+            .divergence
+            .is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
         require(
             is_in_history && is_in_trace,
             &format!("detected by the history: {is_in_history}; by the trace: {is_in_trace}"),

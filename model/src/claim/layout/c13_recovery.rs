@@ -115,6 +115,7 @@ fn size(script: &'static str, description: &'static str, setup: Setup, search: S
         unique: None,
         took_s: None,
         effort: Effort::Small,
+        exception: None,
     }
 }
 

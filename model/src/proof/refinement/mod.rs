@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 pub use execution::Violation;
 pub use premises::Premises;
-pub use search::{Counterexample, Limits, Report, check, check_with_premises, is_in_scope};
+pub use search::{Counterexample, Limits, Report, check, is_in_scope};
 
 use super::logic::{Kind, System};
 use crate::claim::{self, Mutant, Size, WorldConfig};
@@ -113,7 +113,7 @@ pub fn check_mutant(system: &System, mutant: &Mutant) -> Option<Report> {
         audits: 0,
     };
     let world = mutant.world().filter(is_in_scope)?;
-    Some(check(system, mutant.name, &world, limits))
+    Some(check(system, mutant.name, &world, limits, &mut Premises::default()))
 }
 
 fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Result<Outcome> {
@@ -135,7 +135,7 @@ fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> 
     }
     let (mut transitions, mut used, mut premises) = (0, BTreeSet::new(), Premises::of(system));
     for (title, world) in &worlds {
-        let report = check_with_premises(system, title, world, limits, &mut premises);
+        let report = check(system, title, world, limits, &mut premises);
         if let Some(counterexample) = &report.counterexample {
             writeln!(out, "FAILS    {title}")?;
             return print(out, counterexample, arguments).map(|()| Outcome::Otherwise);

@@ -87,18 +87,9 @@ pub fn is_in_scope(world: &World) -> bool {
 }
 
 /// Checks that the transitions of a world that [`is_in_scope`] are steps of the system.
-pub fn check(system: &System, title: &str, world: &World, limits: Limits) -> Report {
-    check_with_premises(system, title, world, limits, &mut Premises::default())
-}
-
-/// Like [`check`], and removes the premises that are true in one of the nearest states, or at the end of a walk.
-pub fn check_with_premises(
-    system: &System,
-    title: &str,
-    world: &World,
-    limits: Limits,
-    premises: &mut Premises,
-) -> Report {
+///
+/// Removes the premises that are true in one of the nearest states, or at the end of a walk.
+pub fn check(system: &System, title: &str, world: &World, limits: Limits, premises: &mut Premises) -> Report {
     let prelude = world.prelude;
     let mut world = world.clone();
     world.prelude = &[];

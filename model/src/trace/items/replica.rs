@@ -148,7 +148,7 @@ impl Tracked {
                 response,
             } => {
                 self.read(key.clone(), rows.item.clone(), counts)?;
-                let (expected, changes) = replica.serve_with_digests::<_, Sound>(key, rows, *gate, request, digests);
+                let (expected, changes) = replica.serve::<_, Sound>(key, rows, *gate, request, digests);
                 compare(input, &expected, response)?;
                 changes
             }

@@ -86,6 +86,8 @@ pub struct Plan {
     pub moves: Moves,
     /// Whether the reclamation of space is checked.
     pub drains: Drains,
+    /// Whether replicas can also fetch the block from each other.
+    pub relays: bool,
 }
 
 /// Whether processes can stop waiting for slow nodes.
@@ -166,6 +168,7 @@ impl Plan {
             changes: Changes::Guarded,
             moves: Moves::Never,
             drains: Drains::Unchecked,
+            relays: false,
         }
     }
 }
@@ -177,8 +180,6 @@ pub struct BlockWorld {
     missing_guard: Option<Flaw>,
     /// Whether the nodes are kept sorted, which merges symmetric states.
     sorted: bool,
-    /// Whether replicas can fetch the block from each other.
-    relays: bool,
 }
 
 /// The result of checking a state.
@@ -244,8 +245,8 @@ impl BlockWorld {
         BlockWorld {
             plan,
             missing_guard,
-            sorted: plan.moves == Moves::Never,
-            relays: false,
+            // A relay refers to nodes by their positions.
+            sorted: plan.moves == Moves::Never && !plan.relays,
         }
     }
 
@@ -254,18 +255,9 @@ impl BlockWorld {
         BlockWorld { sorted: false, ..self }
     }
 
-    /// The same world, in which replicas can also fetch the block from each other. A relay refers to nodes by their
-    /// positions, so the nodes are not sorted.
-    pub(crate) fn with_relays(self) -> Self {
-        BlockWorld {
-            relays: true,
-            ..self.unsorted()
-        }
-    }
-
     /// Whether replicas can fetch the block from each other.
     pub(crate) fn has_relays(&self) -> bool {
-        self.relays
+        self.plan.relays
     }
 
     fn has_layout_change(&self) -> bool {
@@ -421,7 +413,7 @@ impl Model for BlockWorld {
         if self.has_layout_change() {
             self.transition_actions(state, actions);
         }
-        if self.relays {
+        if self.plan.relays {
             self.relay_actions(state, actions);
         }
     }
@@ -468,7 +460,7 @@ impl Model for BlockWorld {
                 state.nodes.iter().any(|node| node.view.lo == LayoutVersion(2))
             }));
         }
-        if self.relays {
+        if self.plan.relays {
             properties.extend(self.relay_properties());
         }
         properties

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{Pull, SourcePage, Summary, SyncStep};
 use trellis_spec::causal::{
-    Batch, ChangeLog, ItemRows, Marker, Rejection, Replica, Request, Response, ValueRow, VersionVector,
+    Batch, ChangeLog, ContentDigests, ItemRows, Marker, Rejection, Replica, Request, Response, ValueRow, VersionVector,
 };
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::gate::Gate;
@@ -87,7 +87,8 @@ impl Node {
 
     /// Serves a request without committing it.
     pub(super) fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
-        let (response, batch) = (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], Gate::Open, request);
+        let (response, batch) =
+            (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], Gate::Open, request, &ContentDigests::new());
         let is_limited =
             matches!(request, Request::Write(value) if self.limited_writes >> value.entry.time_ms & 1 == 1);
         let values_max = self.rows[key].item.entries.len().max(1);

@@ -79,39 +79,13 @@ impl Findings {
     }
 }
 
-/// Defines [`Topic`]. It is released, and cannot get more variants, so each further system shares a topic, and is
-/// selected by the first letter of the initial state.
+/// Defines [`Topic`], and the state that holds the [`System`] of any topic.
 macro_rules! topics {
-    (
-        $($(#[doc = $doc:literal])+ $topic:ident: $system:ty,)+
-        ;
-        $($added:ident: $added_system:ty = ($shared:ident, $letter:literal),)+
-    ) => {
+    ($($(#[doc = $doc:literal])+ $topic:ident: $system:ty,)+) => {
         /// The subject of a world.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Topic {
             $($(#[doc = $doc])+ $topic,)+
-        }
-
-        impl Topic {
-            fn system(self, initial: &str) -> SystemKind {
-                match self {
-                    $(Topic::$shared if initial.starts_with($letter) => SystemKind::$added,)+
-                    $(Topic::$topic => SystemKind::$topic,)+
-                }
-            }
-        }
-
-        systems! { $($topic: $system,)+ $($added: $added_system,)+ }
-    };
-}
-
-/// Defines the state that holds any [`System`].
-macro_rules! systems {
-    ($($topic:ident: $system:ty,)+) => {
-        #[derive(Clone, Copy, Debug)]
-        enum SystemKind {
-            $($topic,)+
         }
 
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -119,28 +93,28 @@ macro_rules! systems {
             $($topic($system),)+
         }
 
-        impl SystemKind {
+        impl Topic {
             fn initial(self, initial: &str, actors: usize) -> AnySystem {
                 match self {
-                    $(SystemKind::$topic => AnySystem::$topic(<$system>::new(initial, actors)),)+
+                    $(Topic::$topic => AnySystem::$topic(<$system>::new(initial, actors)),)+
                 }
             }
 
             fn role(self, letter: char) -> (&'static str, usize) {
                 match self {
-                    $(SystemKind::$topic => <$system>::role(letter),)+
+                    $(Topic::$topic => <$system>::role(letter),)+
                 }
             }
 
             fn invariants(self) -> &'static [&'static str] {
                 match self {
-                    $(SystemKind::$topic => <$system>::INVARIANTS,)+
+                    $(Topic::$topic => <$system>::INVARIANTS,)+
                 }
             }
 
             fn witnesses(self) -> &'static [&'static str] {
                 match self {
-                    $(SystemKind::$topic => <$system>::WITNESSES,)+
+                    $(Topic::$topic => <$system>::WITNESSES,)+
                 }
             }
         }
@@ -194,22 +168,30 @@ topics! {
     LostValues: lost_values::Sources,
     /// Backups and prunes of one repository.
     Backup: backup::Repository,
-    ;
-    Handover: handover::Owners = (Tenures, 'h'),
-    SharedBlock: shared_block::Cluster = (Tenures, 'b'),
-    UnusedParts: unused_parts::Rows = (Completion, 'u'),
-    Unreferenced: unreferenced::Cluster = (Grace, 'u'),
-    JumpedClock: jumped_clock::Node = (Grace, 'j'),
-    PageSettling: page_settling::Transition = (Tenures, 's'),
-    FullItems: full_items::Pair = (LostValues, 'f'),
-    Adoptions: adoptions::Pair = (Resumed, 'a'),
-    Caches: caches::Node = (ReadModes, 'c'),
+    /// A former owner's decision about a row or a block.
+    Handover: handover::Owners,
+    /// A former owner's block whose only reference is that of a dead version.
+    SharedBlock: shared_block::Cluster,
+    /// The collection of a part that a completed upload does not use.
+    UnusedParts: unused_parts::Rows,
+    /// A block file whose reference a forced layout has lost.
+    Unreferenced: unreferenced::Cluster,
+    /// The grace period on a node whose clock jumps.
+    JumpedClock: jumped_clock::Node,
+    /// A new owner that settles the rows of a page concurrently.
+    PageSettling: page_settling::Transition,
+    /// The K2V items that a replica without free space imports.
+    FullItems: full_items::Pair,
+    /// A restored node and a peer, which learn of adoptions in any order.
+    Adoptions: adoptions::Pair,
+    /// The revocation of a cached permission.
+    Caches: caches::Node,
 }
 
 /// A topic, a script, and the guard that is missing, if any.
 #[derive(Clone, Debug)]
 pub struct DecisionWorld {
-    kind: SystemKind,
+    topic: Topic,
     initial: String,
     actors: Vec<char>,
     missing_guard: Option<Flaw>,
@@ -235,7 +217,7 @@ impl DecisionWorld {
     pub(crate) fn new(topic: Topic, script: &str, missing_guard: Option<Flaw>) -> Self {
         let (initial, actors) = script.split_once(':').unwrap_or(("", script));
         DecisionWorld {
-            kind: topic.system(initial),
+            topic,
             initial: initial.to_owned(),
             actors: actors.chars().collect(),
             missing_guard,
@@ -250,11 +232,11 @@ impl DecisionWorld {
     }
 
     fn holds<const INDEX: usize>(&self, state: &State) -> bool {
-        state.findings.violated != Some(self.kind.invariants()[INDEX])
+        state.findings.violated != Some(self.topic.invariants()[INDEX])
     }
 
     fn is_witnessed<const INDEX: usize>(&self, state: &State) -> bool {
-        state.findings.witnessed == Some(self.kind.witnesses()[INDEX])
+        state.findings.witnessed == Some(self.topic.witnesses()[INDEX])
     }
 }
 
@@ -265,14 +247,14 @@ impl Model for DecisionWorld {
     fn init_states(&self) -> Vec<State> {
         select_rules(self.missing_guard);
         vec![State {
-            system: self.kind.initial(&self.initial, self.actors.len()),
+            system: self.topic.initial(&self.initial, self.actors.len()),
             findings: Findings::default(),
         }]
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Action>) {
         for (actor, letter) in self.actors.iter().enumerate() {
-            let (_, choices) = self.kind.role(*letter);
+            let (_, choices) = self.topic.role(*letter);
             actions.extend((0..choices).map(|choice| Action { actor, choice }));
         }
     }
@@ -301,8 +283,8 @@ impl Model for DecisionWorld {
             Self::is_witnessed::<2>,
             Self::is_witnessed::<3>,
         ];
-        let always = self.kind.invariants().iter().enumerate();
-        let sometimes = self.kind.witnesses().iter().enumerate();
+        let always = self.topic.invariants().iter().enumerate();
+        let sometimes = self.topic.witnesses().iter().enumerate();
         let always = always.map(|(index, &name)| Property::always(name, invariants[index]));
         let sometimes = sometimes.map(|(index, &name)| Property::sometimes(name, witnesses[index]));
         always.chain(sometimes).collect()
@@ -314,7 +296,7 @@ const CLUSTER: Party = Party::Node('C');
 impl Narrated for DecisionWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let actor = |(index, letter): (usize, &char)| {
-            Lifeline::new(Party::client(index), format!("{} {index}", self.kind.role(*letter).0))
+            Lifeline::new(Party::client(index), format!("{} {index}", self.topic.role(*letter).0))
         };
         let cluster = Lifeline::new(CLUSTER, "cluster").with_facts(state.system.facts());
         self.actors.iter().enumerate().map(actor).chain([cluster]).collect()

@@ -135,7 +135,13 @@ impl ShardWorld {
                 [_, b'!'] => world.apply(&mut state, Action::Crash(number(0))),
                 [_, b'>', shard, _] => world.next_step(&mut state, number(0), Some(replica(shard))),
                 [_, b'-', shard, _] => world.deliver_unstored(&mut state, number(0), replica(shard)),
-                [_, b'@', shard, _] => world.apply(&mut state, Action::start_repair(number(0), replica(shard))),
+                [_, b'@', shard, _] => {
+                    let action = Action::StartRepair {
+                        actor: number(0),
+                        replica: replica(shard),
+                    };
+                    world.apply(&mut state, action)
+                }
                 _ => unreachable!("openings of claims are well formed"),
             }
         }

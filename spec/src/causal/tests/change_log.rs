@@ -4,7 +4,13 @@
 use super::*;
 
 fn write(node: &mut Node, log: &mut ChangeLog<Key>, key: Key, value: Value<Bytes>) {
-    let (_, batch) = (node.replica).serve::<_, Sound>(&key, &node.rows(key), Gate::Open, &Request::Write(value));
+    let (_, batch) = (node.replica).serve::<_, Sound>(
+        &key,
+        &node.rows(key),
+        Gate::Open,
+        &Request::Write(value),
+        &ContentDigests::new(),
+    );
     log.record(&batch);
     node.commit(batch);
 }

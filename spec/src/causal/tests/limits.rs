@@ -17,7 +17,7 @@ fn try_write(node: &mut Node, value: &Value<Bytes>) -> bool {
         let values = rows.to_values().into_iter().chain([value.clone()]);
         digests.extend(values.map(|value| (value.dot, u64::from(value.bytes.unwrap()[0]))));
     }
-    let (response, batch) = (node.replica).serve_with_digests::<_, Sound>(&KEY, &rows, Gate::Open, &request, &digests);
+    let (response, batch) = (node.replica).serve::<_, Sound>(&KEY, &rows, Gate::Open, &request, &digests);
     node.commit(batch);
     response == Response::Written
 }

@@ -91,9 +91,9 @@ impl Node {
     }
 
     fn serve(&mut self, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
-        let (response, batch) = self
-            .replica
-            .serve::<_, Sound>(&key, &self.rows(key), self.gate, request);
+        let (response, batch) =
+            self.replica
+                .serve::<_, Sound>(&key, &self.rows(key), self.gate, request, &ContentDigests::new());
         self.commit(batch);
         response
     }

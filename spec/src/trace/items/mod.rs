@@ -126,7 +126,7 @@ pub enum ReplicaEvent {
 /// A rule of a replica, with its inputs and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
-    /// [`Replica::serve_with_digests`].
+    /// [`Replica::serve`].
     Serve {
         /// The item's key.
         key: RowKey,

@@ -18,8 +18,8 @@ use stateright::{Model, Property};
 
 use trellis_spec::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy, Totals};
 use trellis_spec::causal::{
-    Batch, Command, Counts, Dot, Input, Item, ItemRows, Operation, Outcome, Replica, Request, Response, Step, Token,
-    Value,
+    Batch, Command, ContentDigests, Counts, Dot, Input, Item, ItemRows, Operation, Outcome, Replica, Request, Response,
+    Step, Token, Value,
 };
 use trellis_spec::flaw::Flaw;
 use trellis_spec::gate::{Emptiness, Gate, GateState};
@@ -163,7 +163,7 @@ fn totals(item: &Item) -> Option<Totals> {
 
 impl Node {
     fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
-        (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], self.gate.gate, request)
+        (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], self.gate.gate, request, &ContentDigests::new())
     }
 
     fn serve(&mut self, key: Key, request: &Request<Bytes>) -> Response<Bytes> {

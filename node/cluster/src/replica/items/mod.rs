@@ -269,8 +269,7 @@ impl ItemReplica<'_> {
                 }
             }
             let replica = &writer.state.replica;
-            let (response, batch) =
-                replica.serve_with_digests::<_, NodeRules>(key, &rows, gate.value.gate, request, &digests);
+            let (response, batch) = replica.serve::<_, NodeRules>(key, &rows, gate.value.gate, request, &digests);
             if let (Request::Write(value), Response::Rejected(Rejection::ItemFull)) = (request, &response) {
                 writer.state.rejected_writes.add(value.dot);
             }
@@ -302,7 +301,8 @@ impl ItemReplica<'_> {
         self.replica.cells.ready().await?;
         self.update_items(context, |writer| {
             let (key, rows, gate) = (NO_ITEM.to_vec(), ItemRows::<Blob>::default(), Gate::Open);
-            let (response, batch) = (writer.state.replica).serve::<_, NodeRules>(&key, &rows, gate, request);
+            let (response, batch) =
+                (writer.state.replica).serve::<_, NodeRules>(&key, &rows, gate, request, &ContentDigests::new());
             writer.record_rule(&writer.state.replica, &batch, || Rule::Serve {
                 key,
                 rows: rows.redact(),
