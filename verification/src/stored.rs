@@ -1,4 +1,4 @@
-//! The key layout of a node's row store, mirrored from `trellis_node::cluster`, for checks that read its storage
+//! The key layout of a node's row store, mirrored from `trellis_cluster`, for checks that read its storage
 //! directly.
 //!
 //! The store is divided into *tables* by the first byte of a key. A node *enters* a partition with the layout that

@@ -73,15 +73,10 @@ pub(super) fn replay(
             exchanges.replay("a K2V emptiness check", run, EmptinessCheck::<Sound>::new)?,
             &mut counts.index_reads,
         ),
-        _ => return Err(unknown_record()),
     };
     *counter += 1;
     counts.truncated += u64::from(is_truncated);
     Ok(())
-}
-
-fn unknown_record() -> Mismatch {
-    Mismatch::malformed("a kind of K2V record that this version can replay")
 }
 
 fn describe(value: &impl Debug) -> String {

@@ -17,7 +17,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
 use trellis_spec::trace::items::{ContentDigest, ReplicaEvent, ReplicaStep, Rule};
 
-use super::{ItemCounts, describe, unknown_record};
+use super::{ItemCounts, describe};
 use crate::trace::history::{Certainty, History};
 use crate::trace::{Mismatch, describe as names};
 
@@ -82,7 +82,6 @@ impl Items {
             ReplicaEvent::Committed(batch, position) => {
                 (self.partitions.get_mut(&epoch)).map_or(Ok(()), |tracked| tracked.commit(batch, position, counts))
             }
-            _ => return Err(unknown_record()),
         };
         result.map_err(|Difference(input, expected, recorded)| Mismatch {
             machine: format!("the K2V replica of partition {} at {}", epoch.0.0, names::node(node)),
@@ -171,13 +170,6 @@ impl Tracked {
             Rule::Prune(key, item) => {
                 self.read(key.clone(), item.clone(), counts)?;
                 replica.prune(key, item)
-            }
-            _ => {
-                return Err(Difference(
-                    input(),
-                    "a known rule".to_owned(),
-                    "another rule".to_owned(),
-                ));
             }
         };
         compare(input, &expected, &batch)?;

@@ -182,7 +182,6 @@ impl AdminContext {
                     name(node)
                 ),
             ),
-            _ => ("other", format!("{blocker:?}")),
         };
         let guard = guard.to_owned();
         HealingGuard { guard, reason }
