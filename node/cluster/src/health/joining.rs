@@ -17,8 +17,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 struct IsJoining(AtomicBool);
 
 /// The reply to [`Inquiry::Joining`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoiningReply {
     is_joining: bool,
 }

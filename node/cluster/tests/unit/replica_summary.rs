@@ -8,7 +8,7 @@ use trellis_spec::row::{AccessKey, Base, Extended, Object, Row, Summary};
 use trellis_strategies::any_value;
 
 proptest! {
-    /// Older nodes send a row's metadata instead of its summary, and both must give the same result.
+    /// A summary that is decoded in place must equal that of the decoded row.
     #[test]
     fn stored_row_and_its_metadata_have_the_same_summary(
         (cell, key) in any_value::<(Cell<Object>, AccessKey)>(),

@@ -22,7 +22,7 @@ pub use invitations::Invitations;
 pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
 pub use setup::{OtherListeners, SetupOptions, create_cluster_with, create_node_with};
 
-/// The settings that the inviting node has added to the [`Welcome`] in this reply. Older versions add none.
+/// The settings that the inviting node has added to the [`Welcome`] in this reply.
 pub fn settings_in_reply(reply: &[u8]) -> Option<SharedSettings> {
     let reply: serde_json::Value = serde_json::from_slice(reply).ok()?;
     SharedSettings::deserialize(&reply["welcome"]["settings"]).ok()
@@ -95,7 +95,6 @@ pub struct Welcome {
     pub newcomers: Vec<Newcomer>,
     /// The number of machines that the invitation can still admit.
     pub left: u32,
-    /// The latest layout version that the host knows. Older versions do not send it.
-    #[serde(default)]
+    /// The latest layout version that the host knows.
     pub layout_version: u64,
 }

@@ -1,4 +1,4 @@
-//! Searches with lagging replicas, failed writes, versions and older nodes.
+//! Searches with lagging replicas, failed writes and versions.
 //!
 //! Replicas evaluate the filter of a [search](trellis_spec::search) on *sections* of a key range. A section on whose
 //! rows no majority agrees is *disputed*, and is read and repaired as in a listing.
