@@ -174,6 +174,3 @@ pub enum ExceededQuota {
     #[error("the limit is {0} bytes")]
     Bytes(u64),
 }
-
-#[doc(hidden)]
-pub use ExceededQuota as Exceeded;

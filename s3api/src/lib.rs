@@ -49,39 +49,3 @@ pub mod budget {
     pub use crate::http::budget::meter::{record_received, record_waiting, stop_if_exceeded};
     pub use crate::http::budget::transfer::{READ_MIN_BYTES, read_size};
 }
-
-#[deprecated(note = "use `store::conformance`")]
-#[doc(hidden)]
-pub mod conformance {
-    pub use crate::store::conformance::*;
-}
-
-#[deprecated(note = "use `store::memory`")]
-#[doc(hidden)]
-pub mod memory {
-    pub use crate::store::memory::*;
-}
-
-#[deprecated(note = "use `object::condition`")]
-#[doc(hidden)]
-pub mod condition {
-    pub use crate::object::condition::*;
-}
-
-#[deprecated(note = "use `store::listing`")]
-#[doc(hidden)]
-pub mod listing {
-    pub use crate::store::listing::*;
-}
-
-#[deprecated(note = "use `store::multipart`")]
-#[doc(hidden)]
-pub mod multipart {
-    pub use crate::store::multipart::*;
-}
-
-#[deprecated(note = "use `store::scan`")]
-#[doc(hidden)]
-pub mod scan {
-    pub use crate::store::scan::*;
-}

@@ -24,7 +24,6 @@ pub type Fingerprint = [u8; 16];
 
 /// A session. It contains neither the token nor the secret, so it can be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Session {
     /// The access key or the role whose permissions the session uses.
     pub parent: AccessKey,
@@ -73,7 +72,6 @@ pub enum Source {
 
 /// The check that a session token has failed. The messages are for the server's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Rejection {
     #[error("the token was sent with an access key that is not temporary")]

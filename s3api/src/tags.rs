@@ -63,11 +63,6 @@ impl Tags {
         text.and_then(|text| Tags::decode(text)).unwrap_or_default()
     }
 
-    #[doc(hidden)]
-    pub fn of(metadata: &Metadata) -> Tags {
-        Tags::from_metadata(metadata)
-    }
-
     /// Parses the format of `x-amz-tagging`, which is that of a URL query. Returns `None` if the tags are not UTF-8.
     pub fn decode(text: &str) -> Option<Tags> {
         let query = Query::parse(text).ok()?;

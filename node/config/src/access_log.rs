@@ -11,8 +11,7 @@ use time::macros::format_description;
 use tracing::warn;
 
 use trellis_env::logging::{self, LineQueue, Priority};
-use trellis_s3api::front::{RequestRecord, logged_session};
-use trellis_s3api::session::Session;
+use trellis_s3api::front::RequestRecord;
 
 /// The format of the access log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +43,7 @@ impl AccessLog {
         };
         let is_behind = AtomicBool::new(false);
         Some(Arc::new(move |record| {
-            send(queue, format_line(&record, logged_session().as_deref()), &is_behind);
+            send(queue, format_line(&record), &is_behind);
         }))
     }
 }
@@ -59,7 +58,7 @@ fn send(queue: &LineQueue, line: String, is_behind: &AtomicBool) {
 
 /// Formats `ADDRESS - KEY [TIME] "METHOD PATH" STATUS BYTES "-" "USER AGENT"`, which log analysers for web servers
 /// understand, followed by the S3 fields as `name=value`.
-fn text(record: &RequestRecord, session: Option<&Session>) -> String {
+fn text(record: &RequestRecord) -> String {
     let or_none = |text: Option<&str>| text.filter(|text| !text.is_empty()).map_or("-".to_owned(), escape);
     let time = OffsetDateTime::from_unix_timestamp(record.began.seconds()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let format = format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
@@ -87,7 +86,7 @@ fn text(record: &RequestRecord, session: Option<&Session>) -> String {
         record.request_id,
         or_none(record.forwarded_for.as_deref()),
     );
-    if let Some(session) = session {
+    if let Some(session) = &record.session {
         let (name, subject) = (or_none(Some(&session.name)), or_none(session.subject()));
         let _ = write!(
             line,
@@ -143,7 +142,7 @@ struct SessionFields<'r> {
     subject: Option<&'r str>,
 }
 
-fn json(record: &RequestRecord, session: Option<&Session>) -> String {
+fn json(record: &RequestRecord) -> String {
     let time = OffsetDateTime::from_unix_timestamp(record.began.seconds()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
     let line = Line {
@@ -163,7 +162,7 @@ fn json(record: &RequestRecord, session: Option<&Session>) -> String {
         took_ms: u64::try_from(record.took.as_millis()).unwrap_or(u64::MAX),
         request_id: &record.request_id,
         user_agent: record.user_agent.as_deref(),
-        session: session.map(|session| SessionFields {
+        session: record.session.as_deref().map(|session| SessionFields {
             key: session.key.as_str(),
             name: &session.name,
             subject: session.subject(),
@@ -180,7 +179,7 @@ mod tests {
 
     use trellis_s3api::bucket::AccessKey;
     use trellis_s3api::front::WallTime;
-    use trellis_s3api::session::Source;
+    use trellis_s3api::session::{Session, Source};
 
     use super::*;
 
@@ -191,6 +190,7 @@ mod tests {
             address: Some([192, 0, 2, 1].into()),
             forwarded_for: None,
             access_key: Some("KEY".to_owned()),
+            session: None,
             method: "GET".to_owned(),
             path: "/bucket/a%0Ab".to_owned(),
             protocol: "HTTP/1.1".to_owned(),
@@ -211,12 +211,12 @@ mod tests {
         let expected = "192.0.2.1 - KEY [24/May/2013:00:00:00 +0000] \"GET /bucket/a%0Ab HTTP/1.1\" 404 300 \"-\" \
                         \"x\\x22 200\\x0D\\x0A\\x1B[2J\" operation=GetObject error=NoSuchKey received=0 seconds=0.012 id=00FF \
                         forwarded=\"-\"\n";
-        assert_eq!(text(&record(), None), expected);
+        assert_eq!(text(&record()), expected);
     }
 
     #[test]
     fn json_line_escapes_client_input() {
-        let line = json(&record(), None);
+        let line = json(&record());
         assert_eq!(line.matches('\n').count(), 1);
         let parsed: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(
@@ -232,12 +232,16 @@ mod tests {
         let source = Source::Provider { name, id, subject };
         let mut session = Session::new(AccessKey("KEY".to_owned()), "job".to_owned(), source);
         session.key = AccessKey("TS1".to_owned());
-        let line = text(&record(), Some(&session));
+        let record = RequestRecord {
+            session: Some(Arc::new(session)),
+            ..record()
+        };
+        let line = text(&record);
         assert!(
             line.ends_with(" session_key=TS1 session=\"job\" subject=\"a\\x22b\"\n"),
             "{line}"
         );
-        let line = json(&record(), Some(&session));
+        let line = json(&record);
         assert!(
             line.contains(r#""session":{"key":"TS1","name":"job","subject":"a\"b"}"#),
             "{line}"

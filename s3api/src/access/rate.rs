@@ -83,11 +83,6 @@ impl Rates {
         rejected.map(|(key, usage)| (key.clone(), usage.rejected)).collect()
     }
 
-    #[doc(hidden)]
-    pub fn refused(&self) -> Vec<(AccessKey, u64)> {
-        self.rejections()
-    }
-
     /// Waits until a request is within the limits of its key, and paces its body. Rejects it if the wait would be long.
     pub(crate) async fn admit(
         self: &Arc<Self>,

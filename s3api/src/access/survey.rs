@@ -51,7 +51,6 @@ const DESTRUCTION: [Operation; 2] = [
 
 /// An operation that a caller may perform under a key prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     /// `list`, `read`, `write`, `delete` or `manage`.
     pub operation: &'static str,

@@ -82,9 +82,6 @@ pub enum DeclaredChecksum {
     Trailer(TrailerReader),
 }
 
-#[doc(hidden)]
-pub use DeclaredChecksum as Announced;
-
 /// Returns the value of the declared trailer after the source has ended; `None` if the trailer is missing.
 pub type TrailerReader = Box<dyn FnOnce() -> Option<String> + Send>;
 
@@ -96,9 +93,6 @@ pub enum BodyItem {
     /// The end of the body, whose declared length and digests have been verified.
     End(Digests),
 }
-
-#[doc(hidden)]
-pub use BodyItem as Piece;
 
 impl Body {
     /// Creates a body that is verified against `expected`.
@@ -160,12 +154,6 @@ impl Body {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn asking_for(self, algorithm: Option<Algorithm>) -> Body {
-        self.with_checksum_algorithm(algorithm)
-    }
-
     /// Makes the body end with an error unless its plaintext has this SHA-256.
     #[must_use]
     pub(crate) fn with_content_address(mut self, content_address: Option<[u8; 32]>) -> Body {
@@ -215,19 +203,9 @@ impl Body {
         self.expected.size
     }
 
-    #[doc(hidden)]
-    pub fn announced_size(&self) -> Option<u64> {
-        self.declared_size()
-    }
-
     /// The checksum algorithm that the client specified, if any.
     pub fn declared_algorithm(&self) -> Option<Algorithm> {
         self.expected.checksum.as_ref().map(|(algorithm, _)| *algorithm)
-    }
-
-    #[doc(hidden)]
-    pub fn announced_algorithm(&self) -> Option<Algorithm> {
-        self.declared_algorithm()
     }
 
     /// Requests an additional checksum. Call it before reading the body.
@@ -283,11 +261,6 @@ impl Body {
     pub fn is_exhausted(&self) -> bool {
         self.encryptor()
             .map_or(self.is_source_exhausted(), Encryptor::is_drained)
-    }
-
-    #[doc(hidden)]
-    pub fn is_taken(&self) -> bool {
-        self.is_exhausted()
     }
 
     /// Whether all plaintext has been read, according to the declared length or the end of the source.

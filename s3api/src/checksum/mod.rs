@@ -189,11 +189,6 @@ impl Algorithm {
         }
     }
 
-    #[doc(hidden)]
-    pub fn offers(self, kind: ChecksumKind) -> bool {
-        self.supports(kind)
-    }
-
     /// Starts a computation.
     pub fn hasher(self) -> Hasher {
         Hasher(match self {

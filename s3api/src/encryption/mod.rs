@@ -32,11 +32,6 @@ pub use customer::CustomerKey;
 pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, response_headers};
 pub use seal::{Method, Seal, UnsealError, check_key_exists, is_authenticated, is_encrypted};
 
-#[doc(hidden)]
-pub use UnsealError as Locked;
-#[doc(hidden)]
-pub use check_key_exists as admit_sealed;
-
 use crate::error::StoreError;
 
 /// The name of the cluster key that is used if a request specifies none. Every key ring has it.

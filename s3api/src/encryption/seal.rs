@@ -241,11 +241,6 @@ impl Seal {
         Seal::from_internal_metadata(&metadata.beside)
     }
 
-    #[doc(hidden)]
-    pub fn of(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
-        Seal::from_metadata(metadata)
-    }
-
     /// Like [`from_metadata`](Self::from_metadata), given only the internal metadata ([`Metadata::beside`]).
     pub fn from_internal_metadata(internal_metadata: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
         let Some(sealed) = internal_metadata.get(SEALED_KEY) else {
@@ -268,11 +263,6 @@ impl Seal {
         parse().map(Some).ok_or(UnsealError::Broken)
     }
 
-    #[doc(hidden)]
-    pub fn read(internal_metadata: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
-        Seal::from_internal_metadata(internal_metadata)
-    }
-
     /// The entries to store in [`Metadata::beside`].
     pub fn to_internal_metadata(&self) -> BTreeMap<String, String> {
         let response_headers = self.response_headers().into_iter();
@@ -290,11 +280,6 @@ impl Seal {
                 .map(|hmac| (CUSTOMER_KEY_HMAC.to_owned(), hmac)),
         );
         internal_metadata
-    }
-
-    #[doc(hidden)]
-    pub fn to_beside(&self) -> BTreeMap<String, String> {
-        self.to_internal_metadata()
     }
 
     /// Unwraps the object's key with the customer's key or a key from the ring.

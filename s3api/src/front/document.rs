@@ -61,7 +61,6 @@ pub enum Kind {
 
 /// A valid document.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Document {
     /// The document as it is stored. Parsing it again gives the same text.
     pub text: String,
@@ -74,7 +73,6 @@ pub struct Document {
 /// Why a document was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct DocumentError {
     /// The status of the corresponding S3 error.
     pub status: StatusCode,

@@ -7,7 +7,6 @@
 mod closing;
 mod cors;
 pub mod document;
-#[doc(hidden)]
 pub mod fuzzing;
 mod k2v;
 pub mod portal;
@@ -21,17 +20,12 @@ pub mod website;
 pub use crate::auth::region::{ANY_REGION, reported_region};
 pub use crate::http::clock::WallTime;
 pub use crate::http::connection::yielding::record_small_request;
-pub use crate::http::request_log::{RequestRecord, logged_session};
+pub use crate::http::request_log::RequestRecord;
 pub use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub use crate::routing::surface::surface;
 pub use crate::routing::table::TABLE;
 pub use crate::s3::changes::{BucketChange, ChangeLog};
 pub use crate::s3::config::{Health, HealthFuture, RequestMetrics, S3ServerConfig};
-
-#[doc(hidden)]
-pub use self::{RequestMetrics as Served, S3Server as FrontDoor, S3ServerConfig as FrontDoorConfig};
-#[doc(hidden)]
-pub use record_small_request as note_small_request;
 
 use std::fmt;
 use std::pin::pin;

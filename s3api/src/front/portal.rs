@@ -48,9 +48,6 @@ use crate::session::Session;
 use crate::store::ObjectStore;
 use crate::store::items::ItemStore;
 
-#[doc(hidden)]
-pub use self::{PortalCaller as Visitor, PortalError as Unproven, PortalHandler as Pages, PortalRequest as Visit};
-
 /// The path prefix of the S3 API.
 const S3_PREFIX: &str = "/s3";
 const K2V_PREFIX: &str = "/k2v";
@@ -87,7 +84,6 @@ pub struct PortalRequest {
 
 /// The part of an application request that is known even if its authentication fails.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct RequestHead<'a> {
     /// The HTTP method.
     pub method: &'a Method,

@@ -39,9 +39,11 @@ pub struct RequestRecord {
     pub address: Option<IpAddr>,
     /// The `X-Forwarded-For` header. It is not verified, and clients can forge it.
     pub forwarded_for: Option<String>,
-    /// The access key that signed the request, if the signature was verified. For a [session](logged_session), this is
+    /// The access key that signed the request, if the signature was verified. For a session, this is
     /// its parent.
     pub access_key: Option<String>,
+    /// The session that signed the request, if its access key is temporary.
+    pub session: Option<Arc<Session>>,
     /// The HTTP method.
     pub method: String,
     /// The percent-encoded path, starting with the bucket even in a virtual-hosted request. The query is omitted
@@ -67,16 +69,6 @@ pub struct RequestRecord {
     pub request_id: String,
     /// The `User-Agent` header.
     pub user_agent: Option<String>,
-}
-
-tokio::task_local! {
-    static LOGGED_SESSION: Option<Arc<Session>>;
-}
-
-/// The session that signed the request whose [`RequestRecord`] is being logged. Call this in the callback that receives
-/// the record; it returns `None` elsewhere.
-pub fn logged_session() -> Option<Arc<Session>> {
-    LOGGED_SESSION.try_with(Clone::clone).ok().flatten()
 }
 
 /// A callback that is called once at the end of every request.
@@ -215,6 +207,7 @@ impl LogEntry {
             address: parts.extensions.get::<Peer>().and_then(|peer| peer.address),
             forwarded_for: text("x-forwarded-for"),
             access_key: None,
+            session: None,
             method: parts.method.to_string(),
             path: path.to_owned(),
             protocol: format!("{:?}", parts.version),
@@ -278,6 +271,7 @@ impl Drop for LogEntry {
         self.raw_body.details.update(|collected| {
             record.operation = collected.operation.unwrap_or("none");
             record.access_key = collected.access_key.take().map(|key| key.0);
+            record.session = collected.session.clone();
             let target = collected.target.as_ref();
             record.bucket = target.and_then(Target::bucket).map(ToString::to_string);
             record.key = target.and_then(Target::key).map(ToString::to_string);
@@ -288,6 +282,6 @@ impl Drop for LogEntry {
         });
         record.received_bytes = self.raw_body.received_bytes();
         record.took = now().saturating_duration_since(self.started);
-        LOGGED_SESSION.sync_scope(self.raw_body.details.session(), || (self.log)(record));
+        (self.log)(record);
     }
 }

@@ -37,9 +37,6 @@ pub enum ConditionError {
     Mismatch,
 }
 
-#[doc(hidden)]
-pub use ConditionError as Unmet;
-
 /// The preconditions of a read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadCondition {
@@ -108,21 +105,11 @@ impl WriteCondition {
 }
 
 impl ReadCondition {
-    /// Like [`evaluate_at`](Self::evaluate_at), but treats every date as being in the past.
-    pub fn evaluate(&self, object: &ObjectInfo) -> ReadVerdict {
-        self.evaluate_at(Timestamp::from_ms(u64::MAX), object)
-    }
-
-    #[doc(hidden)]
-    pub fn judge(&self, object: &ObjectInfo) -> ReadVerdict {
-        self.evaluate(object)
-    }
-
     /// Evaluates the condition at the time `now`, in the order of RFC 9110, section 13.2.2.
     ///
     /// Like S3, it ignores an `If-Modified-Since` in the future. The exception is the object's own modification time,
     /// which can come from a node whose clock is ahead.
-    pub fn evaluate_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
+    pub fn evaluate(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
         // HTTP dates have a resolution of one second, so a modification within the same second does not count as later.
         let modified = object.modified.seconds();
         let has_failed = match (&self.if_match, self.if_unmodified_since) {
@@ -143,11 +130,6 @@ impl ReadCondition {
         } else {
             ReadVerdict::Send
         }
-    }
-
-    #[doc(hidden)]
-    pub fn judge_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
-        self.evaluate_at(now, object)
     }
 
     /// Whether the read is unconditional.
@@ -299,16 +281,20 @@ mod tests {
             ),
         ];
         for (condition, verdict) in cases {
-            assert_eq!(condition.evaluate(&object), verdict, "{condition:?}");
+            assert_eq!(
+                condition.evaluate(Timestamp::from_ms(u64::MAX), &object),
+                verdict,
+                "{condition:?}"
+            );
             let now = Timestamp::from_ms(20_000);
-            assert_eq!(condition.evaluate_at(now, &object), verdict, "{condition:?}");
+            assert_eq!(condition.evaluate(now, &object), verdict, "{condition:?}");
         }
         // A date in the future is ignored, unless it is the object's modification time.
         let since = |seconds| ReadCondition {
             if_modified_since: at(seconds),
             ..ReadCondition::default()
         };
-        let verdict_at = |now: u64, seconds| since(seconds).evaluate_at(Timestamp::from_ms(now * 1000), &object);
+        let verdict_at = |now: u64, seconds| since(seconds).evaluate(Timestamp::from_ms(now * 1000), &object);
         assert_eq!(verdict_at(20, 20), ReadVerdict::NotModified);
         assert_eq!(verdict_at(20, 21), ReadVerdict::Send);
         assert_eq!(verdict_at(5, 10), ReadVerdict::NotModified);

@@ -52,7 +52,6 @@ pub const CORRUPT_ITEM: [&str; 3] = [
 /// cannot check them rejects the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ResolvedPolicy {
     /// The text of the policy.
     pub policy: String,

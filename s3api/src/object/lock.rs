@@ -94,21 +94,11 @@ impl Lock {
         }
     }
 
-    #[doc(hidden)]
-    pub fn of(metadata: &Metadata) -> Lock {
-        Lock::from_metadata(metadata)
-    }
-
     /// Removes the lock from an object's metadata and returns it.
     pub fn take_from(metadata: &mut Metadata) -> Lock {
         let lock = Lock::from_metadata(metadata);
         Lock::default().write_to(metadata);
         lock
-    }
-
-    #[doc(hidden)]
-    pub fn take(metadata: &mut Metadata) -> Lock {
-        Lock::take_from(metadata)
     }
 
     /// Replaces the lock in an object's metadata.
@@ -127,11 +117,6 @@ impl Lock {
                 None => metadata.beside.remove(name),
             };
         }
-    }
-
-    #[doc(hidden)]
-    pub fn put(&self, metadata: &mut Metadata) {
-        self.write_to(metadata);
     }
 
     /// Whether there is neither a retention nor a legal hold.

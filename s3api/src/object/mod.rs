@@ -90,9 +90,6 @@ pub struct Metadata {
 /// A change to the internal metadata ([`Metadata::beside`]): the new value of each header, or `None` to remove it.
 pub type InternalMetadataChange = BTreeMap<String, Option<String>>;
 
-#[doc(hidden)]
-pub use InternalMetadataChange as BesideChange;
-
 /// The attributes of an object, without its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectInfo {

@@ -49,19 +49,9 @@ impl VersionId {
         VersionId::parse(metadata.beside.get(VERSION_ID)?)
     }
 
-    #[doc(hidden)]
-    pub fn of(metadata: &Metadata) -> Option<VersionId> {
-        VersionId::from_metadata(metadata)
-    }
-
     /// Records the ID in an object's metadata.
     pub fn write_to(&self, metadata: &mut Metadata) {
         metadata.beside.insert(VERSION_ID.to_owned(), self.0.clone());
-    }
-
-    #[doc(hidden)]
-    pub fn put(&self, metadata: &mut Metadata) {
-        self.write_to(metadata);
     }
 }
 

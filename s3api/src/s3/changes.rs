@@ -16,7 +16,6 @@ use crate::session::Session;
 
 /// A request to create or delete a bucket, or to change one of its settings. It may have failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BucketChange {
     /// The S3 operation.
     pub operation: &'static str,

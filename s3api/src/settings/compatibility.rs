@@ -54,7 +54,6 @@ impl Dialect {
 
 impl Settings {
     /// The compatibility mode, if it is enabled.
-    #[doc(hidden)]
     pub fn dialect(&self) -> Option<Dialect> {
         Dialect::from_tags(self.get(Setting::Tagging)?)
     }

@@ -5,7 +5,6 @@
 //! once per change instead of once per request.
 
 pub mod access;
-#[doc(hidden)]
 pub mod compatibility;
 pub mod consistency;
 pub mod content_addressing;

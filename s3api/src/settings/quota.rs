@@ -14,9 +14,6 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-#[doc(hidden)]
-pub use Usage as Held;
-
 /// The limits on the usage of a bucket. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,11 +45,6 @@ impl Quota {
         document
             .and_then(|document| serde_json::from_str(document).ok())
             .unwrap_or_default()
-    }
-
-    #[doc(hidden)]
-    pub fn of(settings: &Settings) -> Quota {
-        Quota::from_settings(settings)
     }
 
     /// Whether there is no limit.

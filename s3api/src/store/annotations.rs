@@ -192,9 +192,6 @@ pub async fn prepare_copy(
     seal(ring, copy, read_as_body(text, checksum)).await
 }
 
-#[doc(hidden)]
-pub use prepare_copy as copied;
-
 fn encryption_error(error: UnsealError) -> StoreError {
     match error {
         UnsealError::Store(error) => error,

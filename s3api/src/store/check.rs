@@ -15,7 +15,6 @@ use crate::tags::Tags;
 
 /// An access decision, and the rule that made it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Explanation {
     /// Whether the request would be allowed.
     pub is_allowed: bool,
@@ -38,18 +37,8 @@ struct BucketCheck<'c> {
 
 /// Decides whether an access key or role may perform an action, such as `s3:GetObject`, on a resource: `BUCKET`,
 /// `BUCKET/KEY` or an ARN. Fails with [`StoreError::InvalidRequest`] if they do not describe a request.
+/// With `session`, the decision is for that session of the key or role.
 pub async fn explain(
-    store: &impl ObjectStore,
-    caller: &AccessKey,
-    action: &str,
-    resource: &str,
-    context: &Context,
-) -> Result<Explanation, StoreError> {
-    explain_in_session(store, caller, None, action, resource, context).await
-}
-
-/// Like [`explain`], optionally for a session of the key or role.
-pub async fn explain_in_session(
     store: &impl ObjectStore,
     caller: &AccessKey,
     session: Option<Session>,

@@ -76,9 +76,6 @@ pub struct ListingBuilder<T> {
     state: Progress,
 }
 
-#[doc(hidden)]
-pub use ListingBuilder as Fold;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Progress {
     From(UploadBound),
@@ -215,16 +212,6 @@ impl<T: Listed> ListingBuilder<T> {
         if is_late && !self.entries.is_empty() {
             self.query.limit = self.entries.len();
         }
-    }
-
-    #[doc(hidden)]
-    pub fn wants(&self) -> Option<(String, UploadBound, usize)> {
-        self.next_scan()
-    }
-
-    #[doc(hidden)]
-    pub fn take(&mut self, page: Page<T, UploadBound>) {
-        self.add_page(page);
     }
 
     /// The last entry of a truncated page, and the first entry of the next page.

@@ -42,6 +42,3 @@ pub use interface::ObjectStore;
 pub use reader::{ObjectReader, read_as_body};
 pub use requests::{CompleteUpload, CopyObject, NewUpload, Origin, PartPage, PartTarget, PutObject, Rest};
 pub use sessions::{SessionError, SessionSigner};
-
-#[doc(hidden)]
-pub use read_as_body as read_whole;

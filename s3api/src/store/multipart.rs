@@ -16,9 +16,6 @@ use crate::object::{Etag, Metadata, OBJECT_MAX_BYTES, ObjectPart, Timestamp};
 
 pub use crate::object::PART_MIN_BYTES;
 
-#[doc(hidden)]
-pub use self::{check_completion as admit_completion, prepare_part as admit_part};
-
 /// The largest part number; the smallest is 1.
 pub const PART_NUMBER_MAX: u16 = 10_000;
 

@@ -148,11 +148,6 @@ impl Scan {
         };
         after && key.starts_with(&self.prefix)
     }
-
-    #[doc(hidden)]
-    pub fn wants(&self, key: &str) -> bool {
-        self.matches(key)
-    }
 }
 
 impl UploadScan {
@@ -165,10 +160,5 @@ impl UploadScan {
             UploadBound::After(from, upload) => (key, id) > (from.as_str(), upload),
         };
         after && key.starts_with(&self.prefix)
-    }
-
-    #[doc(hidden)]
-    pub fn wants(&self, key: &str, id: &UploadId) -> bool {
-        self.matches(key, id)
     }
 }

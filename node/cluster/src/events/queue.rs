@@ -398,7 +398,7 @@ impl StoredEvent {
     /// The body of the request to the webhook.
     pub(super) fn message(&self, region: &str) -> String {
         self.event
-            .message_with_version(&self.rule, region, self.metadata.as_ref(), self.version.as_ref())
+            .message(&self.rule, region, self.metadata.as_ref(), self.version.as_ref())
     }
 }
 

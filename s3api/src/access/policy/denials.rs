@@ -14,7 +14,6 @@ pub const UNMATCHABLE: &str = "is a Deny that cannot match";
 
 /// The values that can describe a caller in a cluster.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Directory {
     /// The IDs of all access keys and roles.
     pub ids: BTreeSet<String>,

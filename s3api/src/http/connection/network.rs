@@ -17,9 +17,6 @@ pub struct Network(IpNet);
 #[error("expected an IP address or a CIDR range such as 10.0.0.0/8")]
 pub struct InvalidNetwork;
 
-#[doc(hidden)]
-pub use InvalidNetwork as NotANetwork;
-
 impl Network {
     /// Whether the network contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {

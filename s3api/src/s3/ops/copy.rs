@@ -212,7 +212,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let verified_hash = authorizer.settings.content_addressing().and_then(|_| hash_in(&key));
     let (bucket, version) = (authorizer.bucket, authorizer.version);
     let condition = headers::read_condition(&request.headers, "x-amz-copy-source-")?;
-    match condition.evaluate_at(now(server), reader.info()) {
+    match condition.evaluate(now(server), reader.info()) {
         ReadVerdict::Send => Ok(Source {
             bucket,
             key,

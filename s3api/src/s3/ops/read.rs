@@ -170,7 +170,7 @@ fn response_headers(
     info: &ObjectInfo,
 ) -> Result<(S3Response, Option<Extent>), S3Error> {
     let condition = headers::read_condition(&request.headers, "")?;
-    let verdict = condition.evaluate_at(now(server), info);
+    let verdict = condition.evaluate(now(server), info);
     if verdict == ReadVerdict::Failed {
         return Err(Code::PreconditionFailed.into());
     }

@@ -70,7 +70,6 @@ impl std::fmt::Debug for Parameters {
 }
 
 /// Parses the query and the body of a request, for fuzzing.
-#[doc(hidden)]
 pub fn parse_parameters(query: &str, body: &[u8]) -> Option<Parameters> {
     Parameters::parse(&Query::parse(query).ok()?, body).ok()
 }

@@ -18,7 +18,6 @@ pub struct Xml(String);
 
 /// The failure of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueryError {
     /// The HTTP status.
     pub status: u16,

@@ -44,18 +44,9 @@ impl ObjectMetadata {
 }
 
 impl Event {
-    /// Builds the message for a target. `rule` is the ID of the matching rule.
-    pub fn message(&self, rule: &str, region: &str) -> String {
-        self.message_with_metadata(rule, region, None)
-    }
-
-    /// Like [`message`](Self::message), with MinIO's `contentType` and `userMetadata` if `metadata` is given.
-    pub fn message_with_metadata(&self, rule: &str, region: &str, metadata: Option<&ObjectMetadata>) -> String {
-        self.message_with_version(rule, region, metadata, None)
-    }
-
-    /// Like [`message_with_metadata`](Self::message_with_metadata), with `versionId` if `version` is given.
-    pub fn message_with_version(
+    /// Builds the message for a target. `rule` is the ID of the matching rule. The message has MinIO's `contentType` and
+    /// `userMetadata` if `metadata` is given, and `versionId` if `version` is.
+    pub fn message(
         &self,
         rule: &str,
         region: &str,

@@ -65,9 +65,6 @@ pub enum EventType {
     RetentionChanged,
 }
 
-#[doc(hidden)]
-pub use EventType as Happened;
-
 /// An event, in the form in which it is stored until all its targets have received it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
@@ -119,9 +116,6 @@ pub struct Recipient {
     /// The ID of the first matching rule for this target.
     pub rule: String,
 }
-
-#[doc(hidden)]
-pub use Recipient as Told;
 
 impl EventType {
     /// The event name, such as `ObjectCreated:Put`.

@@ -81,7 +81,7 @@ fn message_has_the_fields_of_aws_and_minio() {
         sequencer: "0005".to_owned(),
         cause: Cause::default(),
     };
-    let message: Value = serde_json::from_str(&event.message("rule", "us-east-1")).unwrap();
+    let message: Value = serde_json::from_str(&event.message("rule", "us-east-1", None, None)).unwrap();
     assert_eq!(message["EventName"], "s3:ObjectCreated:Put");
     assert_eq!(message["Key"], "photos/my cats/a+b ü.jpg");
     let record = &message["Records"][0];
@@ -101,7 +101,7 @@ fn message_has_the_fields_of_aws_and_minio() {
         beside: [("x-amz-tagging".to_owned(), "private=yes".to_owned())].into(),
         ..Default::default()
     });
-    let message = event.message_with_metadata("rule", "us-east-1", Some(&metadata));
+    let message = event.message("rule", "us-east-1", Some(&metadata), None);
     assert!(!message.contains("private"), "{message}");
     let message: Value = serde_json::from_str(&message).unwrap();
     let object = &message["Records"][0]["s3"]["object"];

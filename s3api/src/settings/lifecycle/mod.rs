@@ -117,11 +117,6 @@ impl Lifecycle {
         expirations.min_by_key(|(expires_at, _)| *expires_at)
     }
 
-    #[doc(hidden)]
-    pub fn end(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
-        self.expiration_time(subject, day_ms)
-    }
-
     /// The rules, in document order.
     pub fn rules(&self) -> &[Rule] {
         &self.rules

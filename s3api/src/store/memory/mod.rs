@@ -135,11 +135,6 @@ impl MemoryStore {
         self.pause_lock.write().await
     }
 
-    #[doc(hidden)]
-    pub async fn hold(&self) -> RwLockWriteGuard<'_, ()> {
-        self.pause_slow_operations().await
-    }
-
     fn open(&self, bucket: &BucketInfo, target: VersionRef<'_>) -> Result<MemoryReader, StoreError> {
         let object = Arc::clone(self.state().bucket(bucket)?.object(target)?);
         Ok(MemoryReader { object, key: None })

@@ -10,7 +10,7 @@ use trellis_identity::IdentityError;
 use trellis_s3api::access::identity::{AdminAccess, Context, Session, authorize_admin};
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::store::ObjectStore;
-use trellis_s3api::store::check::explain_in_session;
+use trellis_s3api::store::check::explain;
 use trellis_store::access::identity::Attachments;
 
 use super::key_names;
@@ -157,7 +157,7 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
             Err(error) => return Err(error.into()),
         }
     }
-    let explanation = explain_in_session(
+    let explanation = explain(
         context.store(),
         &key,
         session,

@@ -28,7 +28,7 @@ async fn attach(store: &ClusterStore, key: &AccessKey, policy: &str) -> Result<A
 
 async fn may_read(store: &ClusterStore, key: &AccessKey) -> bool {
     let context = Context::default();
-    let explanation = explain(store, key, "s3:GetObject", "photos/a", &context).await;
+    let explanation = explain(store, key, None, "s3:GetObject", "photos/a", &context).await;
     explanation.unwrap().is_allowed
 }
 

@@ -79,7 +79,7 @@ impl World {
         self.store.set_identity(&key, identity.clone());
         let explanation = self
             .runtime
-            .block_on(explain(&self.store, &key, action, resource, &context));
+            .block_on(explain(&self.store, &key, None, action, resource, &context));
         explanation.unwrap().is_allowed
     }
 }
