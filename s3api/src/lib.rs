@@ -10,7 +10,8 @@
 //! * The *wire side* translates HTTP requests into calls of that trait. It does not depend on clustering, and no other
 //!   code depends on the library that parses the wire format.
 //!
-//! In this crate, a *store* is an implementation of that trait: the Trellis cluster, or [`store::memory`] in tests.
+//! In this crate, a *store* is an implementation of that trait: the Trellis cluster, or the in-memory store of
+//! `trellis-s3api-testing`.
 //!
 //! A module imports only those listed before it: `checksum`, `error`, `object`, `bucket`, `session`, `encryption`, `body`,
 //! `http`, `tags`, `query`, `access`, `routing`, `auth`, `settings`, `store`, `s3`, `front`.

@@ -97,12 +97,12 @@ fn split_etag(etag: &str) -> Option<([u8; 16], &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use crate::encryption::test_ring::EmptyRing;
 
     #[test]
     fn a_sealed_value_opens_only_with_its_key_and_context() {
         let key = |scope: &[u8]| AttributeKey::derive(&SecretKey::new([1; 32]), scope);
-        let ring = MemoryStore::new();
+        let ring = EmptyRing;
         let sealed = key(b"a").seal(&ring, b"context", b"value");
         assert_ne!(sealed, key(b"a").seal(&ring, b"context", b"value"));
         assert_eq!(key(b"a").open(b"context", &sealed), Some(b"value".to_vec()));

@@ -20,6 +20,8 @@ mod chunks;
 mod cipher;
 mod customer;
 mod seal;
+#[cfg(test)]
+pub(crate) mod test_ring;
 
 use std::future::Future;
 

@@ -390,9 +390,9 @@ pub(crate) fn response_headers(metadata: &Metadata) -> impl Iterator<Item = (&'s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use crate::encryption::test_ring::EmptyRing;
 
-    fn seal(ring: &MemoryStore, customer: &CustomerKey) -> (BTreeMap<String, String>, BodyKey) {
+    fn seal(ring: &EmptyRing, customer: &CustomerKey) -> (BTreeMap<String, String>, BodyKey) {
         let md5 = customer.md5().to_owned();
         let (seal, key) = Seal::with_scheme(
             ring,
@@ -405,7 +405,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_customer_key_is_stored_only_as_a_salted_hmac() {
-        let (ring, customer) = (MemoryStore::new(), CustomerKey::new([1; 32]));
+        let (ring, customer) = (EmptyRing, CustomerKey::new([1; 32]));
         let (stored, key) = seal(&ring, &customer);
         assert!(stored.values().all(|value| !value.contains(customer.md5())));
         assert_ne!(stored[CUSTOMER_KEY_HMAC], seal(&ring, &customer).0[CUSTOMER_KEY_HMAC]);
@@ -417,7 +417,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_seal_relabelled_as_counter_mode_does_not_open() {
-        let (ring, customer) = (MemoryStore::new(), CustomerKey::new([1; 32]));
+        let (ring, customer) = (EmptyRing, CustomerKey::new([1; 32]));
         let (mut stored, _) = seal(&ring, &customer);
         stored.insert(SEALED_KEY.to_owned(), stored[SEALED_KEY].replace(GCM_PREFIX, ""));
         stored.insert(CUSTOMER_KEY_MD5.to_owned(), customer.md5().to_owned());

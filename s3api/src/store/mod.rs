@@ -16,18 +16,14 @@
 //! - **A retry is the same operation.** If a response is lost, SDKs retry with the same [`Origin::invocation`]. A store
 //!   that records conditional writes returns the result of the first attempt.
 //!
-//! The [`conformance`] suite tests the guarantees that are observable through the interface.
-//!
-//! Futures are `Send`; implementations write plain `async fn`.
+//! The conformance suite in `trellis-s3api-testing` tests the guarantees that are observable through the interface.
 
 pub mod annotations;
 pub mod check;
-pub mod conformance;
 pub(crate) mod erased;
 mod interface;
 pub mod items;
 pub mod listing;
-pub mod memory;
 pub mod multipart;
 mod reader;
 mod requests;

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use trellis_s3api::bucket::BucketCreation;
 use trellis_s3api::front::{S3Server, S3ServerConfig, WallTime};
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::memory::MemoryStore;
 use trellis_testkit::sign::{Message, Signer, sha256_hex};
 
 /// The fixed time of the server's clock: 2013-05-24 00:00:00 UTC.

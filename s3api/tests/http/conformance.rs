@@ -1,8 +1,8 @@
 //! The conformance suite for stores, against the store in memory.
 
 use trellis_s3api::bucket::AccessKey;
-use trellis_s3api::store::conformance::{run_all, run_versioning};
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::conformance::{run_all, run_versioning};
+use trellis_s3api_testing::memory::MemoryStore;
 
 #[tokio::test]
 async fn memory_implements_versioning_and_object_lock() {

@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::runtime::{Builder, Runtime};
 use trellis_s3api::front::{S3Server, S3ServerConfig, WallTime};
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::memory::MemoryStore;
 
 use crate::s3client::Credentials;
 use crate::s3client::sign::{Unsigned, sign};

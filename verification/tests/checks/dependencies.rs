@@ -39,7 +39,7 @@ struct Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 24] = [
+const RULES: [Rule; 25] = [
     Rule {
         package: "trellis-spec",
         internal: &[],
@@ -57,7 +57,14 @@ const RULES: [Rule; 24] = [
     Rule {
         package: "trellis-s3api",
         internal: &["trellis-md5", "trellis-units"],
-        test_only: &["trellis-testkit"],
+        test_only: &["trellis-testkit", "trellis-s3api-testing"],
+        external_only: None,
+        forbidden: &["sled", "stateright"],
+    },
+    Rule {
+        package: "trellis-s3api-testing",
+        internal: &["trellis-s3api"],
+        test_only: &[],
         external_only: None,
         forbidden: &["sled", "stateright"],
     },
@@ -112,7 +119,12 @@ const RULES: [Rule; 24] = [
             "trellis-link",
             "trellis-cluster",
         ],
-        test_only: &["trellis-strategies", "trellis-admin", "trellis-identity"],
+        test_only: &[
+            "trellis-strategies",
+            "trellis-admin",
+            "trellis-identity",
+            "trellis-s3api-testing",
+        ],
         external_only: None,
         forbidden: &["stateright"],
     },
@@ -159,7 +171,7 @@ const RULES: [Rule; 24] = [
     Rule {
         package: "trellis-mirror",
         internal: &["trellis-spec", "trellis-s3api", "trellis-env", "trellis-text"],
-        test_only: &[],
+        test_only: &["trellis-s3api-testing"],
         external_only: None,
         forbidden: &["stateright"],
     },
@@ -265,6 +277,7 @@ const RULES: [Rule; 24] = [
             "trellis-spec",
             "trellis-model",
             "trellis-s3api",
+            "trellis-s3api-testing",
             "trellis-env",
             "trellis-storage",
             "trellis-link",

@@ -19,7 +19,7 @@ use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::front::{S3Server, S3ServerConfig};
 use trellis_s3api::object::import::ResolvedPolicy;
 use trellis_s3api::port::Port;
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::memory::MemoryStore;
 
 use crate::bucket::{Bucket, Version};
 use crate::client::{Call, Client, Reply};

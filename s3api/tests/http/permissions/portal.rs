@@ -14,7 +14,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::front::{S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::{Portal, PortalError, PortalHandler, PortalRequest};
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::memory::MemoryStore;
 
 use crate::common::{KEY, NOW, Request, Response, SECRET, Server};
 

@@ -44,7 +44,7 @@ use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::PeerId;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::bucket::AccessKey;
-use trellis_s3api::store::conformance::run_all;
+use trellis_s3api_testing::conformance::run_all;
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::Peer;
 use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};

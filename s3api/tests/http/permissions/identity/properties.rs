@@ -14,8 +14,8 @@ use trellis_s3api::access::identity::{
 use trellis_s3api::bucket::{Access, AccessKey, BucketCreation, BucketInfo, BucketName};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::check::explain;
-use trellis_s3api::store::memory::MemoryStore;
 use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_s3api_testing::memory::MemoryStore;
 
 use super::{attached, document, parsed, statement, when, with_policies};
 use crate::common::{GUEST, KEY, SECRET};

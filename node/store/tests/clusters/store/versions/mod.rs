@@ -16,11 +16,11 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
-use trellis_s3api::store::conformance::run_versioning;
 use trellis_s3api::store::listing::{Entry, Query};
 use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, ListedVersion, ObjectVersion, VersionBound, list_versions};
 use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
+use trellis_s3api_testing::conformance::run_versioning;
 
 use super::collection::Cluster;
 use super::three_nodes;

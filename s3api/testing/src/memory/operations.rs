@@ -4,24 +4,25 @@
 
 use std::sync::Arc;
 
+use trellis_s3api::access::identity::Signer;
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential};
+use trellis_s3api::encryption::{CustomerKey, Stream};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::{Bypass, Lock, LockChange};
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
+use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::settings::{Settings, SettingsChange};
+use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
+use trellis_s3api::store::multipart::{Completion, PartInfo, encrypt_part, prepare_part};
+use trellis_s3api::store::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
+use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_as_body};
+
 use super::state::{Object, Segment};
 use super::{MemoryReader, MemoryStore, collect_object, now};
-use crate::access::identity::Signer;
-use crate::body::Body;
-use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential};
-use crate::encryption::{CustomerKey, Stream};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::{Bypass, Lock, LockChange};
-use crate::object::version::VersionId;
-use crate::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
-use crate::settings::consistency::ContentAddressing;
-use crate::settings::{Settings, SettingsChange};
-use crate::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use crate::store::multipart::{Completion, PartInfo, encrypt_part, prepare_part};
-use crate::store::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
-use crate::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
-use crate::store::{CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_as_body};
 
 impl ObjectStore for MemoryStore {
     type Reader = MemoryReader;

@@ -5,23 +5,23 @@
 use std::ops::Bound;
 
 use futures_util::future::join_all;
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{InternalMetadataChange, Metadata};
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
+use trellis_s3api::store::listing::Query;
+use trellis_s3api::store::versions::{
+    DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, list_version_page, list_versions,
+};
+use trellis_s3api::tags::HEADER as TAGS;
 
 use super::version_helpers::id_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
-use crate::body::Body;
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::Bypass;
-use crate::object::version::VersionId;
-use crate::object::{InternalMetadataChange, Metadata};
-use crate::settings::versioning::Versioning;
-use crate::store::ObjectStore;
-use crate::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
-use crate::store::listing::Query;
-use crate::store::versions::{
-    DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, list_version_page, list_versions,
-};
-use crate::tags::HEADER as TAGS;
 
 pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("versions kept", every_write_is_a_version).await;

@@ -1,18 +1,19 @@
 //! Object Lock, and the rules for changing the versioning state.
 
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::{Bypass, Lock, LockChange, Mode, Retention};
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{Metadata, Timestamp};
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
+use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
+use trellis_s3api::store::versions::ObjectVersion;
+use trellis_s3api::store::{ObjectStore, PutObject};
+
 use super::version_helpers::id_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
-use crate::body::Body;
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::{Bypass, Lock, LockChange, Mode, Retention};
-use crate::object::version::VersionId;
-use crate::object::{Metadata, Timestamp};
-use crate::settings::Setting;
-use crate::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
-use crate::store::annotations::{AnnotationName, PutAnnotation};
-use crate::store::versions::ObjectVersion;
-use crate::store::{ObjectStore, PutObject};
 
 /// A time in the year 2223.
 const FUTURE_MS: u64 = 8_000_000_000_000;

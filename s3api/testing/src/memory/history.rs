@@ -3,21 +3,22 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::VersionRef;
-use super::state::{Bucket, Object, State};
-use crate::bucket::BucketInfo;
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::{Lock, LockChange};
-use crate::object::version::VersionId;
-use crate::object::{InternalMetadataChange, ObjectInfo, ObjectKey, Timestamp, unhex};
-use crate::settings::SettingsChange;
-use crate::settings::versioning::Versioning;
-use crate::store::reservation;
-use crate::store::scan::Page;
-use crate::store::versions::{
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::{Lock, LockChange};
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey, Timestamp, unhex};
+use trellis_s3api::settings::SettingsChange;
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::reservation;
+use trellis_s3api::store::scan::Page;
+use trellis_s3api::store::versions::{
     DeleteObject, Deletion, ListedVersion, VersionBound, VersionPage, VersionScan, no_object_lock,
 };
+
+use super::VersionRef;
+use super::state::{Bucket, Object, State};
 
 /// The versions and delete markers of one key. A key without any has no history.
 #[derive(Default)]

@@ -4,15 +4,16 @@
 
 use std::ops::Range;
 
+use trellis_s3api::body::Body;
+use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, Method, Seal};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
+use trellis_s3api::store::annotations::AnnotationDirective;
+use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PutObject};
+
 use super::multipart::completion_of;
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_ok, key, pattern, read};
-use crate::body::Body;
-use crate::encryption::{BodyKey, DEFAULT_KEY, Method, Seal};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
-use crate::store::annotations::AnnotationDirective;
-use crate::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PutObject};
 
 /// Object sizes that cover inline storage and several blocks.
 const SIZES: [usize; 3] = [0, 100, (2 << 20) + 17];

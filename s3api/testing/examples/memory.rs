@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use tokio::net::TcpListener;
 use trellis_s3api::front::{S3Server, S3ServerConfig};
-use trellis_s3api::store::memory::MemoryStore;
+use trellis_s3api_testing::memory::MemoryStore;
 
 #[tokio::main]
 async fn main() -> std::io::Result<()> {

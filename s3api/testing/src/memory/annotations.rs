@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::state::Object;
-use super::{MemoryReader, MemoryStore, VersionRef, collect_object, now};
-use crate::body::Body;
-use crate::bucket::BucketInfo;
-use crate::error::StoreError;
-use crate::object::ObjectInfo;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::{Bypass, Lock};
-use crate::store::CopyObject;
-use crate::store::annotations::{
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::ObjectInfo;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::{Bypass, Lock};
+use trellis_s3api::store::CopyObject;
+use trellis_s3api::store::annotations::{
     ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
     prepare_copy, seal,
 };
-use crate::store::scan::Page;
+use trellis_s3api::store::scan::Page;
+
+use super::state::Object;
+use super::{MemoryReader, MemoryStore, VersionRef, collect_object, now};
 
 type Annotations = BTreeMap<AnnotationName, Arc<Object>>;
 

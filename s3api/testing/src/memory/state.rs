@@ -5,23 +5,23 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trellis_s3api::access::identity::Identity;
+use trellis_s3api::access::owner_of;
+use trellis_s3api::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, Caller, Credential, access};
+use trellis_s3api::encryption::{BodyKey, SecretKey, Stream};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey, PART_MIN_BYTES, Timestamp};
+use trellis_s3api::settings::Settings;
+use trellis_s3api::store::annotations::AnnotationName;
+use trellis_s3api::store::multipart::{Completion, PartInfo, assemble, check_completion};
+use trellis_s3api::store::scan::{
+    ListedObject, ObjectPage, Page, Scan, UploadBound, UploadId, UploadInfo, UploadPage, UploadScan,
+};
+use trellis_s3api::store::{NewUpload, Origin, PartPage, Rest};
 
 use super::history::History;
 use super::items::Items;
-use crate::access::identity::Identity;
-use crate::access::owner_of;
-use crate::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, Caller, Credential, access};
-use crate::encryption::{BodyKey, SecretKey, Stream};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::{Metadata, ObjectInfo, ObjectKey, PART_MIN_BYTES, Timestamp};
-use crate::settings::Settings;
-use crate::store::annotations::AnnotationName;
-use crate::store::multipart::{Completion, PartInfo, assemble, check_completion};
-use crate::store::scan::{
-    ListedObject, ObjectPage, Page, Scan, UploadBound, UploadId, UploadInfo, UploadPage, UploadScan,
-};
-use crate::store::{NewUpload, Origin, PartPage, Rest};
 
 #[derive(Default)]
 pub(crate) struct State {

@@ -1,4 +1,4 @@
-//! The simplest implementation of [`ObjectStore`](super::ObjectStore), for tests and for trying out clients.
+//! The simplest implementation of [`ObjectStore`](trellis_s3api::store::ObjectStore), for tests and for trying out clients.
 //!
 //! All data is in memory, and one lock makes every operation atomic. Bodies are read completely before the lock is
 //! acquired.
@@ -17,15 +17,17 @@ use std::time::SystemTime;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 use trellis_locks::{Mutex, MutexGuard};
+use trellis_s3api::access::identity::Identity;
+use trellis_s3api::body::{Body, ByteStream, stream_of};
+use trellis_s3api::bucket::{
+    Access, AccessKey, BucketCreation, BucketInfo, BucketName, Credential, Grant, Rate, Secret,
+};
+use trellis_s3api::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, SecretKey, Stream};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
+use trellis_s3api::store::ObjectReader;
 
-use super::ObjectReader;
-use crate::access::identity::Identity;
-use crate::body::{Body, ByteStream, stream_of};
-use crate::bucket::{Access, AccessKey, BucketCreation, BucketInfo, BucketName, Credential, Grant, Rate, Secret};
-use crate::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, SecretKey, Stream};
-use crate::error::StoreError;
-use crate::object::version::VersionId;
-use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
 use state::{Object, Segment, State};
 
 /// A key and one of its versions, or else its current version.

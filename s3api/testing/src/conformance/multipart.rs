@@ -2,15 +2,16 @@
 
 use std::ops::Bound;
 
+use trellis_s3api::body::Body;
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo, PART_MIN_BYTES};
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
+use trellis_s3api::store::{NewUpload, ObjectStore, PartPage, PartTarget, Rest};
+
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern};
-use crate::body::Body;
-use crate::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::{Etag, Metadata, ObjectInfo, PART_MIN_BYTES};
-use crate::store::multipart::{Completion, NamedPart, PartInfo};
-use crate::store::scan::{UploadBound, UploadId, UploadScan};
-use crate::store::{NewUpload, ObjectStore, PartPage, PartTarget, Rest};
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("completion assembles the parts", complete).await;

@@ -1,9 +1,10 @@
 //! Creating, finding and deleting buckets, and changing their settings.
 
+use trellis_s3api::error::StoreError;
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::ObjectStore;
+
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
-use crate::error::StoreError;
-use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("buckets are found", lookup_and_deletion).await;

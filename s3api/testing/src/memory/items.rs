@@ -1,4 +1,4 @@
-//! K2V items ([`crate::store::items`]) in memory.
+//! K2V items ([`trellis_s3api::store::items`]) in memory.
 //!
 //! The writes of a bucket are numbered. A causality token or a seen marker is the number of the last write that it
 //! covers.
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::MemoryStore;
-use crate::bucket::BucketInfo;
-use crate::error::StoreError;
-use crate::store::items::{
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::store::items::{
     EMPTY_TOKEN, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
+
+use super::MemoryStore;
 
 /// The items of one bucket.
 #[derive(Default)]

@@ -2,16 +2,17 @@
 //!
 //! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
-use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
-use crate::body::Body;
-use crate::encryption::{DEFAULT_KEY, Method, Seal};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::{Etag, Metadata, ObjectInfo};
-use crate::store::annotations::{
+use trellis_s3api::body::Body;
+use trellis_s3api::encryption::{DEFAULT_KEY, Method, Seal};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::{Etag, Metadata, ObjectInfo};
+use trellis_s3api::store::annotations::{
     AnnotationDirective, AnnotationName, AnnotationScan, PutAnnotation, TEXT_MAX_BYTES, unlock,
 };
-use crate::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
+
+use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite

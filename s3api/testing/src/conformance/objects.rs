@@ -5,16 +5,16 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use trellis_s3api::body::{Body, DeclaredChecksum, Expected, stream_of};
+use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
+use trellis_s3api::error::{BodyError, StoreError};
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::object::{Etag, Metadata};
+use trellis_s3api::store::annotations::AnnotationDirective;
+use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
 
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
-use crate::body::{Body, DeclaredChecksum, Expected, stream_of};
-use crate::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
-use crate::error::{BodyError, StoreError};
-use crate::object::condition::{EtagSet, WriteCondition};
-use crate::object::{Etag, Metadata};
-use crate::store::annotations::AnnotationDirective;
-use crate::store::scan::Scan;
-use crate::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
 
 /// An object size that is larger than any block size in use, and not a multiple of one.
 const LARGE_BYTES: usize = (9 << 20) + 4321;

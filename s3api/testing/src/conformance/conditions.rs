@@ -1,12 +1,12 @@
 //! Conditional writes, whose condition is evaluated atomically with the write.
 
 use futures_util::future::join_all;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::object::{Etag, ObjectInfo};
+use trellis_s3api::store::{ObjectReader, ObjectStore};
 
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key};
-use crate::error::StoreError;
-use crate::object::condition::{EtagSet, WriteCondition};
-use crate::object::{Etag, ObjectInfo};
-use crate::store::{ObjectReader, ObjectStore};
 
 const RACERS: usize = 8;
 

@@ -2,12 +2,13 @@
 
 use std::ops::Bound;
 
+use trellis_s3api::body::Body;
+use trellis_s3api::object::Metadata;
+use trellis_s3api::store::listing::{Entry, Query, list_objects};
+use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
+use trellis_s3api::store::{NewUpload, ObjectStore, PutObject};
+
 use super::{CaseResult, Fixture, Suite, check_eq, check_ok, key};
-use crate::body::Body;
-use crate::object::Metadata;
-use crate::store::listing::{Entry, Query, list_objects};
-use crate::store::scan::{Scan, UploadBound, UploadScan};
-use crate::store::{NewUpload, ObjectStore, PutObject};
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("any key is kept", unusual_keys).await;

@@ -21,15 +21,14 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-
-use super::scan::{Scan, UploadBound, UploadScan};
-use super::{ObjectReader, ObjectStore, Origin, PutObject};
-use crate::body::Body;
-use crate::bucket::{AccessKey, BucketInfo, BucketName};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::Bypass;
-use crate::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::body::Body;
+use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
+use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
+use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 
 /// A guarantee that a store violated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

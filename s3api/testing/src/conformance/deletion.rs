@@ -1,14 +1,14 @@
 //! Deleting a bucket also deletes its incomplete multipart uploads, which can then no longer be completed.
 
 use futures_util::future::join;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::multipart::PartInfo;
+use trellis_s3api::store::scan::UploadId;
+use trellis_s3api::store::{NewUpload, ObjectStore};
 
 use super::multipart::completion_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::store::multipart::PartInfo;
-use crate::store::scan::UploadId;
-use crate::store::{NewUpload, ObjectStore};
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite

@@ -2,19 +2,20 @@
 
 use std::ops::Bound;
 
+use trellis_s3api::body::Body;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{Metadata, ObjectInfo};
+use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::settings::{Setting, SettingsChange};
+use trellis_s3api::store::annotations::AnnotationDirective;
+use trellis_s3api::store::multipart::{Completion, NamedPart};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, VersionScan};
+use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
+
 use super::{CaseResult, Fixture, check_eq, check_ok, key, read};
-use crate::body::Body;
-use crate::error::StoreError;
-use crate::object::condition::WriteCondition;
-use crate::object::lock::Bypass;
-use crate::object::version::VersionId;
-use crate::object::{Metadata, ObjectInfo};
-use crate::settings::versioning::Versioning;
-use crate::settings::{Setting, SettingsChange};
-use crate::store::annotations::AnnotationDirective;
-use crate::store::multipart::{Completion, NamedPart};
-use crate::store::versions::{DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, VersionScan};
-use crate::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
 
 /// The version ID that a store must have put into `info`.
 pub(super) fn id_of(info: &ObjectInfo) -> Result<VersionId, String> {
