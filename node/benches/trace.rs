@@ -26,7 +26,7 @@ use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketName};
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject};
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::Peer;
 use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
@@ -94,12 +94,9 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
                 .collect(),
         };
         let stores = three_nodes(&simulation, &recorders);
-        let origin = Origin {
-            caller: AccessKey("caller".to_owned()),
-            invocation: None,
-        };
+        let origin = Origin::new(AccessKey("caller".to_owned()));
         let bucket = BucketName::parse("measured").unwrap();
-        let bucket = stores[0].create_bucket(&origin, &bucket).await.unwrap();
+        let bucket = stores[0].create_bucket(&origin, &bucket, None).await.unwrap();
         let key = |number: u64| ObjectKey::parse(format!("object-{number:05}")).unwrap();
         // All read benchmarks store the same objects first.
         let stored = if operation == Operation::Put {
@@ -115,7 +112,11 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
         }
         let read = if operation == Operation::Get { objects } else { 0 };
         for number in 0..read {
-            let reader = stores[0].get_object(&bucket, &key(number % stored)).await.unwrap();
+            let reader = stores[0]
+                .get_object(GetObject::current(&bucket, &key(number % stored)))
+                .await
+                .result
+                .unwrap();
             let size = reader.info().size;
             let mut chunks = reader.read(0..size);
             while let Some(chunk) = chunks.next().await {

@@ -6,20 +6,14 @@ use std::cell::RefCell;
 use std::pin::pin;
 
 use crate::http::delayed::EarlyResponse;
-use crate::reads::SessionToken;
 use crate::reads::offline::Offline;
-use crate::settings::events::Cause;
 use crate::store::reservation::Reservation;
 
 /// The data that a server and its store exchange about a request, apart from arguments and results.
 #[derive(Clone, Default)]
 pub(crate) struct TaskContext {
-    /// The request, as its event notifications describe it.
-    pub(crate) cause: Option<Cause>,
     /// The state of a request that may be served [offline](crate::reads::offline), by a site without a quorum.
     pub(crate) offline: Option<Offline>,
-    /// The session token of the request's write, with which the client's later reads are sure to see that write.
-    pub(crate) write_token: Option<SessionToken>,
     /// The reserved version ID of a copy or a multipart completion.
     pub(crate) reservation: Option<Reservation>,
     /// The means to start the response before the operation has finished.
@@ -64,19 +58,24 @@ pub(crate) async fn with_field<T, F: Future>(
 #[cfg(test)]
 mod tests {
     use crate::bucket::BucketName;
-    use crate::reads::{SessionToken, offline, record_write, with_write_token};
+    use crate::object::version::VersionId;
+    use crate::reads::offline;
+    use crate::store::reservation::{self, Reservation};
 
     #[tokio::test]
     async fn nested_scopes_replace_only_their_own_field() {
-        let token = SessionToken::Position { key: 1, order: 2 };
+        let outer = Reservation::default();
+        assert!(outer.assign(VersionId::null()));
         let names = vec![BucketName::parse("photos").unwrap()];
-        let inner = offline::scope(names, async {
-            let ((), innermost) = with_write_token(async { offline::mark_signed() }).await;
-            assert_eq!(innermost, SessionToken::Quorum);
-            record_write(token);
-            offline::candidate().unwrap().is_signed
+        let read = offline::scope(names, async {
+            let innermost = async {
+                offline::mark_signed();
+                reservation::take()
+            };
+            assert_eq!(Reservation::default().scope(innermost).await, None);
+            (offline::candidate().unwrap().is_signed, reservation::take())
         });
-        let outer = with_write_token(async { (inner.await, offline::candidate()) });
-        assert_eq!(outer.await, ((true, None), token));
+        let results = outer.scope(async { (read.await, offline::candidate()) });
+        assert_eq!(results.await, ((true, Some(VersionId::null())), None));
     }
 }

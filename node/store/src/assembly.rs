@@ -20,7 +20,6 @@ use trellis_cluster::{
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
-use trellis_s3api::front::{S3Server, S3ServerConfig};
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::peer::Peer;
@@ -245,13 +244,6 @@ impl AssembledNode {
             worker("caches", store().refresh_caches()),
         ]
     }
-}
-
-/// Creates the S3 server of a store. Every request passes through the code that this instantiates, so it belongs in a crate
-/// that is optimised for speed.
-#[inline(never)]
-pub fn s3_server(store: ClusterStore, config: S3ServerConfig) -> S3Server<ClusterStore> {
-    S3Server::new(store, config)
 }
 
 fn worker(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> (&'static str, Boxed<'static, ()>) {

@@ -79,7 +79,6 @@ pub use access::secret_rotation::{OutdatedKey, RotationError, decided_secrets};
 pub use api::entries::StoredEntry;
 pub use buckets::exposure::{ObjectGrants, PublicObjects, SharedObjects};
 pub use buckets::permissions::{RightChange, RightsError};
-pub use data::object::OpenObject;
 pub use data::restore::{
     AmbiguousVersion, RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals,
     restore_timestamp,

@@ -83,7 +83,7 @@ async fn measure(simulation: Simulation, nodes: u8) -> Vec<(&'static str, Cost)>
         service: "s3",
         time: &time,
     };
-    let (server, (mut client, socket)) = (S3Server::new(stores.remove(0), config), duplex(64 << 10));
+    let (server, (mut client, socket)) = (S3Server::new(Arc::new(stores.remove(0)), config), duplex(64 << 10));
     let requests = async {
         send(&mut client, &signer, "PUT", "/costs", "").await;
         let mut medians = Vec::new();

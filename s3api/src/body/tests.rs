@@ -80,7 +80,7 @@ async fn authenticated_bodies_fill_every_block_and_decrypt() {
         version: 1,
         secret: SecretKey::new([1; 32]),
     };
-    let (_, key) = Seal::with_scheme(&EmptyRing, Scheme::Gcm, Method::Cluster, &wrapping_key);
+    let (_, key) = Seal::new(&EmptyRing, Scheme::Gcm, Method::Cluster, &wrapping_key);
     for size in [0, 1, 65_519, 65_520, 65_521, 131_040, 300_000] {
         let plaintext: Bytes = (0..size).map(|offset| (offset % 251) as u8).collect();
         let body = |declared| {

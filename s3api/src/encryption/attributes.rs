@@ -29,7 +29,7 @@ impl AttributeKey {
     }
 
     /// Encrypts `value` and binds it to `context`. The result is Base64.
-    pub fn seal(&self, ring: &impl KeyRing, context: &[u8], value: &[u8]) -> String {
+    pub fn seal(&self, ring: &dyn KeyRing, context: &[u8], value: &[u8]) -> String {
         let mut nonce = [0; NONCE_LEN];
         ring.fill_random(&mut nonce);
         let mut sealed = value.to_vec();

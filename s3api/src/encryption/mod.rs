@@ -23,8 +23,6 @@ mod seal;
 #[cfg(test)]
 pub(crate) mod test_ring;
 
-use std::future::Future;
-
 pub use attributes::{AttributeKey, EtagKey};
 pub(crate) use chunks::{Encryptor, stored_size};
 pub use chunks::{StreamId, StreamRange};
@@ -33,6 +31,8 @@ pub use cipher::{BodyKey, Scheme, SecretKey, Stream};
 pub use customer::CustomerKey;
 pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, response_headers};
 pub use seal::{Method, Seal, UnsealError, check_key_exists, is_authenticated, is_encrypted};
+
+use async_trait::async_trait;
 
 use crate::error::StoreError;
 
@@ -49,19 +49,14 @@ pub struct ClusterKey {
 }
 
 /// The keys of a cluster.
+#[async_trait]
 pub trait KeyRing: Send + Sync {
     /// Returns the named key in the given version, for decryption. Without a version, returns the newest one, provided
     /// that the key may encrypt new data. Returns `None` if there is no such key.
-    fn cluster_key(
-        &self,
-        name: &str,
-        version: Option<u32>,
-    ) -> impl Future<Output = Result<Option<ClusterKey>, StoreError>> + Send;
+    async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError>;
 
     /// The scheme for new objects. Only a store that implements [`Scheme::Gcm`] may return it.
-    fn scheme(&self) -> impl Future<Output = Scheme> + Send {
-        std::future::ready(Scheme::Ctr)
-    }
+    fn scheme(&self) -> Scheme;
 
     /// Fills `bytes` with cryptographically secure random data.
     fn fill_random(&self, bytes: &mut [u8]);

@@ -181,20 +181,9 @@ fn key_name(id: &str) -> &str {
 }
 
 impl Seal {
-    /// Generates the key of an object that is encrypted with [`Scheme::Ctr`]. Returns it wrapped by `wrapping_key`, and
-    /// unwrapped.
-    pub fn new(ring: &impl KeyRing, method: Method, wrapping_key: &ClusterKey) -> (Seal, BodyKey) {
-        Seal::with_scheme(ring, Scheme::Ctr, method, wrapping_key)
-    }
-
     /// Generates the key of an object that is encrypted with `scheme`. Returns it wrapped by `wrapping_key`, and
     /// unwrapped.
-    pub fn with_scheme(
-        ring: &impl KeyRing,
-        scheme: Scheme,
-        method: Method,
-        wrapping_key: &ClusterKey,
-    ) -> (Seal, BodyKey) {
+    pub fn new(ring: &dyn KeyRing, scheme: Scheme, method: Method, wrapping_key: &ClusterKey) -> (Seal, BodyKey) {
         let (mut salt, mut key) = ([0; SALT_BYTES], [0; 32]);
         ring.fill_random(&mut salt);
         ring.fill_random(&mut key);
@@ -283,7 +272,7 @@ impl Seal {
     }
 
     /// Unwraps the object's key with the customer's key or a key from the ring.
-    pub async fn open(&self, ring: &impl KeyRing, customer: Option<&CustomerKey>) -> Result<BodyKey, UnsealError> {
+    pub async fn open(&self, ring: &dyn KeyRing, customer: Option<&CustomerKey>) -> Result<BodyKey, UnsealError> {
         let wrapping_key = match (&self.method, customer) {
             (Method::Customer { .. }, Some(customer)) if self.matches_customer_key(customer) => customer.key.clone(),
             (Method::Customer { .. }, Some(_)) => return Err(UnsealError::OtherKey),
@@ -364,7 +353,7 @@ pub fn is_authenticated(internal_metadata: &BTreeMap<String, String>) -> bool {
 /// Checks that an object with this internal metadata will be readable: its named key must not have been deleted since
 /// the upload started. A store calls this each time it writes the metadata of an object.
 pub async fn check_key_exists(
-    ring: &impl KeyRing,
+    ring: &dyn KeyRing,
     internal_metadata: &BTreeMap<String, String>,
 ) -> Result<(), UnsealError> {
     let Some(seal) = Seal::from_internal_metadata(internal_metadata)? else {
@@ -394,7 +383,7 @@ mod tests {
 
     fn seal(ring: &EmptyRing, customer: &CustomerKey) -> (BTreeMap<String, String>, BodyKey) {
         let md5 = customer.md5().to_owned();
-        let (seal, key) = Seal::with_scheme(
+        let (seal, key) = Seal::new(
             ring,
             Scheme::Gcm,
             Method::Customer { md5 },

@@ -11,7 +11,6 @@ use crate::http::uri::Target;
 use crate::reads::offline;
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
-use crate::store::ObjectStore;
 
 /// Marks a response from a bucket with CORS rules, whether or not the request had an `Origin`. Otherwise a cache could
 /// serve a response without CORS headers to a request that needs them.

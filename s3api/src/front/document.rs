@@ -144,9 +144,9 @@ impl Kind {
 
     /// The change that sets a document, or removes it if `text` is `None`. `settings` are the current settings of the
     /// bucket.
-    pub async fn change<S: ObjectStore>(
+    pub async fn change(
         self,
-        store: &S,
+        store: &dyn ObjectStore,
         bucket: &BucketInfo,
         settings: &Settings,
         text: Option<&str>,

@@ -46,7 +46,7 @@ use crate::http::connection::now;
 use crate::http::delayed;
 use crate::http::error::{Code, S3Error};
 use crate::http::raw_body::{KeepAlive, RawBody};
-use crate::http::request_log::{LogEntry, RequestDetails};
+use crate::http::request_log::LogEntry;
 use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri::{self, Query, Target};
 use crate::reads::offline::{self, Offline};
@@ -60,52 +60,44 @@ use crate::s3::ops;
 use crate::s3::request::{self, S3Request};
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
-use crate::settings::events::Cause;
 use crate::store::ObjectStore;
-use crate::store::erased::AnyStore;
 use crate::store::reservation::Reservation;
-use crate::task_context::{self, TaskContext};
+use crate::task_context::TaskContext;
 use probes::Probe;
 
 /// An S3 server for a store. Clones share all state.
-pub struct S3Server<S> {
-    store: Arc<S>,
+#[derive(Clone)]
+pub struct S3Server {
     state: Arc<ServerState>,
 }
 
-impl<S: ObjectStore> S3Server<S> {
+impl S3Server {
     /// Creates a server for `store`.
-    pub fn new(store: S, config: S3ServerConfig) -> S3Server<S> {
-        let store = Arc::new(store);
-        let state = Arc::new(ServerState::new(AnyStore::new(Arc::clone(&store)), config));
-        S3Server { store, state }
+    pub fn new(store: Arc<dyn ObjectStore>, config: S3ServerConfig) -> S3Server {
+        let state = Arc::new(ServerState::new(store, config));
+        S3Server { state }
     }
 
     /// Sets the function that supplies the result of `GET /health/serving`: whether the server can serve at least some
     /// requests. Without one, that probe uses [`S3ServerConfig::health`]. Only the first call has an effect.
     #[must_use]
-    pub fn with_serving_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server<S> {
+    pub fn with_serving_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server {
         self.state.serving_check.get_or_init(|| check);
         self
     }
 
     /// Like [`S3Server::with_serving_check`], for `GET /health/strict`: whether no problem of any severity is known.
     #[must_use]
-    pub fn with_strict_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server<S> {
+    pub fn with_strict_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server {
         self.state.strict_check.get_or_init(|| check);
         self
     }
 
     /// Sets the callback for requests that change a bucket. Only the first call has an effect.
     #[must_use]
-    pub fn with_change_log(self, log: ChangeLog) -> S3Server<S> {
+    pub fn with_change_log(self, log: ChangeLog) -> S3Server {
         self.state.change_log.get_or_init(|| log);
         self
-    }
-
-    /// The server's store.
-    pub fn store(&self) -> &S {
-        &self.store
     }
 }
 
@@ -302,7 +294,6 @@ impl ServerState {
             payload: identity.payload,
             idle_timeout,
         };
-        let cause = event_cause(operation, &identity.caller, &raw_body.details);
         let request = S3Request {
             target,
             query,
@@ -317,7 +308,6 @@ impl ServerState {
             Box::pin(ops::compatibility::check_unsigned_acl(self, &request)).await?;
         }
         if !may_be_slow(operation) {
-            task_context::with(|context| context.cause = Some(cause));
             let response = ops::run(self, operation, request).await?;
             return Ok(match metered {
                 Some(metered) => metered.pace(response),
@@ -329,7 +319,6 @@ impl ServerState {
         Box::pin(delayed::respond(wait, |early_response| {
             // The operation can outlive this call, so it has its own task context.
             let context = TaskContext {
-                cause: Some(cause),
                 early_response: Some(early_response),
                 reservation: Some(Reservation::default()),
                 ..TaskContext::default()
@@ -380,39 +369,13 @@ fn task_context_for(parts: &Parts, target: &Target, query: &Query) -> TaskContex
     }
 }
 
-/// The details of a request for its event notifications. A read causes no events.
-fn event_cause(operation: &Operation, caller: &Caller, details: &RequestDetails) -> Cause {
-    if matches!(operation.method, "GET" | "HEAD") {
-        return Cause::default();
-    }
-    let address = details.peer.address.map(|address| address.to_string());
-    Cause {
-        operation: operation.name.to_owned(),
-        caller: match caller {
-            Caller::Key(key) => key.as_str().to_owned(),
-            Caller::Anonymous => String::new(),
-        },
-        address: address.unwrap_or_default(),
-        request_id: details.request_id.to_string(),
-    }
-}
-
 /// The host that the request names.
 pub(crate) fn host(parts: &Parts) -> &str {
     let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     host.or(parts.uri.host()).unwrap_or_default()
 }
 
-impl<S> Clone for S3Server<S> {
-    fn clone(&self) -> S3Server<S> {
-        S3Server {
-            store: Arc::clone(&self.store),
-            state: Arc::clone(&self.state),
-        }
-    }
-}
-
-impl<S> fmt::Debug for S3Server<S> {
+impl fmt::Debug for S3Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("S3Server")
             .field("region", &self.state.config.region)

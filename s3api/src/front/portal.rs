@@ -21,10 +21,10 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use sha2::{Digest as _, Sha256};
 
+use super::S3Server;
 use super::k2v::K2v;
 use super::query_protocol::QueryHandler;
 use super::serve::{RequestHandler, ResponseFuture, serve};
-use super::{S3Server, ServerState};
 use crate::access::identity::{Identity, Signer};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload, Verifier};
@@ -46,7 +46,6 @@ use crate::s3::changes::ChangeLog;
 use crate::s3::config::S3ServerConfig;
 use crate::session::Session;
 use crate::store::ObjectStore;
-use crate::store::items::ItemStore;
 
 /// The path prefix of the S3 API.
 const S3_PREFIX: &str = "/s3";
@@ -159,37 +158,28 @@ fn with_prefix(config: S3ServerConfig) -> S3ServerConfig {
 }
 
 /// A server for S3 and an application on the same port. Clones share all state.
-pub struct Portal<S, P> {
-    server: S3Server<S>,
+pub struct Portal<P> {
+    server: S3Server,
     handler: P,
 }
 
-impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
+impl<P: PortalHandler> Portal<P> {
     /// Serves `store` below `/s3`, and `handler` on all other paths.
-    pub fn new(store: S, config: S3ServerConfig, handler: P) -> Portal<S, P> {
+    pub fn new(store: Arc<dyn ObjectStore>, config: S3ServerConfig, handler: P) -> Portal<P> {
         let server = S3Server::new(store, with_prefix(config));
-        Portal { server, handler }
-    }
-
-    /// Like [`Portal::new`], with the store of another server. Nothing else is shared with that server.
-    pub fn with_store_of(other: &S3Server<S>, config: S3ServerConfig, handler: P) -> Portal<S, P> {
-        let server = S3Server {
-            store: Arc::clone(&other.store),
-            state: Arc::new(ServerState::new(other.state.store.clone(), with_prefix(config))),
-        };
         Portal { server, handler }
     }
 
     /// Sets the callback for S3 requests that change a bucket, as [`S3Server::with_change_log`] does.
     #[must_use]
-    pub fn with_change_log(self, log: ChangeLog) -> Portal<S, P> {
+    pub fn with_change_log(self, log: ChangeLog) -> Portal<P> {
         let server = self.server.with_change_log(log);
         Portal { server, ..self }
     }
 
     /// Serves STS and IAM below `/s3`, as [`S3Server::with_query_handler`] does.
     #[must_use]
-    pub fn with_query_handler(self, handler: Arc<dyn QueryHandler>) -> Portal<S, P> {
+    pub fn with_query_handler(self, handler: Arc<dyn QueryHandler>) -> Portal<P> {
         let server = self.server.with_query_handler(handler);
         Portal { server, ..self }
     }
@@ -356,7 +346,7 @@ fn bearer(authorization: &HeaderValue) -> Option<String> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
 }
 
-impl<S: ObjectStore, P: PortalHandler> RequestHandler for Portal<S, P> {
+impl<P: PortalHandler> RequestHandler for Portal<P> {
     fn config(&self) -> &S3ServerConfig {
         &self.server.state.config
     }
@@ -366,7 +356,7 @@ impl<S: ObjectStore, P: PortalHandler> RequestHandler for Portal<S, P> {
     }
 }
 
-impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
+impl<P: PortalHandler> Portal<P> {
     async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if is_below(S3_PREFIX, request.uri().path()) {
             let mut response = self.server.state.respond_to(request, activity).await;
@@ -415,7 +405,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
     }
 }
 
-impl<S: ItemStore, P: PortalHandler> Portal<S, P> {
+impl<P: PortalHandler> Portal<P> {
     /// Like [`Portal::serve`], and also serves the K2V API below `/k2v`. Signatures cover that prefix.
     pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(&self.server, K2V_PREFIX);
@@ -425,9 +415,9 @@ impl<S: ItemStore, P: PortalHandler> Portal<S, P> {
 }
 
 /// A portal that also serves K2V.
-struct WithK2v<S, P>(Portal<S, P>, K2v);
+struct WithK2v<P>(Portal<P>, K2v);
 
-impl<S: ItemStore, P: PortalHandler> RequestHandler for WithK2v<S, P> {
+impl<P: PortalHandler> RequestHandler for WithK2v<P> {
     fn config(&self) -> &S3ServerConfig {
         self.0.config()
     }
@@ -437,7 +427,7 @@ impl<S: ItemStore, P: PortalHandler> RequestHandler for WithK2v<S, P> {
     }
 }
 
-impl<S: ObjectStore, P: PortalHandler> WithK2v<S, P> {
+impl<P: PortalHandler> WithK2v<P> {
     async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         if !is_below(K2V_PREFIX, request.uri().path()) {
             return self.0.respond_to(request, activity).await;
@@ -468,8 +458,8 @@ fn portal_error(error: S3Error) -> PortalError {
     }
 }
 
-impl<S, P: Clone> Clone for Portal<S, P> {
-    fn clone(&self) -> Portal<S, P> {
+impl<P: Clone> Clone for Portal<P> {
+    fn clone(&self) -> Portal<P> {
         Portal {
             server: self.server.clone(),
             handler: self.handler.clone(),
@@ -477,7 +467,7 @@ impl<S, P: Clone> Clone for Portal<S, P> {
     }
 }
 
-impl<S, P> fmt::Debug for Portal<S, P> {
+impl<P> fmt::Debug for Portal<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Portal")
             .field("server", &self.server)

@@ -14,7 +14,6 @@ use crate::http::uri;
 use crate::routing::minio::Service;
 use crate::s3::config::Health;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 pub(super) const HEALTH_PATH: &str = "/health";
 pub(super) const SERVING_PATH: &str = "/health/serving";

@@ -34,10 +34,10 @@ use crate::s3::server::ServerState;
 /// The maximum size of a request body, which is read before the request is authenticated.
 const BODY_MAX_BYTES: u64 = 64 << 10;
 
-impl<S> S3Server<S> {
+impl S3Server {
     /// Serves STS and IAM with `handler`. Only the first call has an effect.
     #[must_use]
-    pub fn with_query_handler(self, handler: Arc<dyn QueryHandler>) -> S3Server<S> {
+    pub fn with_query_handler(self, handler: Arc<dyn QueryHandler>) -> S3Server {
         self.state.query_handler.get_or_init(|| handler);
         self
     }

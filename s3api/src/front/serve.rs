@@ -44,7 +44,6 @@ use crate::http::connection::unsent::AdaptiveLimit;
 use crate::http::response::ResponseBody;
 use crate::s3::config::S3ServerConfig;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 /// The backoff when the process has no file descriptors left, or no connection can be evicted for a new one.
 const ACCEPT_BACKOFF_MS: u64 = 100;
@@ -99,7 +98,7 @@ impl RequestHandler for Arc<ServerState> {
     }
 }
 
-impl<S: ObjectStore> S3Server<S> {
+impl S3Server {
     /// Serves the listeners until `shutdown` completes, and then for [`S3ServerConfig::shutdown_delay_ms`], during
     /// which responses instruct clients to close their connections. After that, no connections are accepted, idle ones
     /// are closed, and requests in progress have [`S3ServerConfig::shutdown_grace_ms`] to finish. Dropping the future

@@ -16,7 +16,6 @@ use crate::http::misconfiguration;
 use crate::http::uri::{self, Query};
 use crate::routing::service_model;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 
 /// The parameters of ListObjects. They prove nothing, because a client can also send them with ListBuckets.
 const LISTING_PARAMETERS: [&str; 5] = ["delimiter", "encoding-type", "marker", "max-keys", "prefix"];

@@ -15,7 +15,7 @@ pub const LAST_MODIFIED: &str = "x-amz-trellis-last-modified";
 /// of the same name lists those that are or may be present, separated by commas, or is [`NONE`].
 pub const INSPECT: &str = "x-trellis-inspect";
 
-/// The element with a version's [change token](crate::store::versions::TrackedVersion) in a response to
+/// The element with a version's [change token](crate::store::versions::ListedVersion::token) in a response to
 /// ListObjectVersions with [`INSPECT`].
 pub const CHANGE_TOKEN: &str = "ChangeToken";
 

@@ -9,7 +9,7 @@ mod token;
 
 use std::time::Duration;
 
-pub use token::{SessionToken, record_write, with_write_token};
+pub use token::SessionToken;
 
 use crate::error::StoreError;
 
@@ -53,6 +53,15 @@ impl<T> Observed<T> {
             result,
             token: SessionToken::Quorum,
             staleness: None,
+        }
+    }
+
+    /// Converts a successful result.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Observed<U> {
+        Observed {
+            result: self.result.map(convert),
+            token: self.token,
+            staleness: self.staleness,
         }
     }
 }

@@ -3,12 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::task_context;
-
 /// The newest state of one key that a client has seen. Clients treat it as opaque text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SessionToken {
     /// The next read must be linearizable.
+    #[default]
     Quorum,
     /// A position in the history of a key. A read of any other key treats it as [`SessionToken::Quorum`].
     Position {
@@ -47,17 +46,6 @@ impl FromStr for SessionToken {
             order: u128::from_str_radix(order, 16).map_err(|_| MALFORMED)?,
         })
     }
-}
-
-/// Runs a write, and also returns the token that the store [recorded](record_write), or else [`SessionToken::Quorum`].
-pub async fn with_write_token<F: Future>(write: F) -> (F::Output, SessionToken) {
-    let (output, token) = task_context::with_field(|context| &mut context.write_token, None, write).await;
-    (output, token.unwrap_or(SessionToken::Quorum))
-}
-
-/// Records the token of the write that the current task has just committed.
-pub fn record_write(token: SessionToken) {
-    task_context::with(|context| context.write_token = Some(token));
 }
 
 #[cfg(test)]

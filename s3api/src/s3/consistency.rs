@@ -19,7 +19,6 @@ use crate::reads::{CONSISTENCY, Guarantee, Observed, SESSION, STALE_S, SessionTo
 use crate::routing::operation::Operation;
 use crate::settings::Settings;
 use crate::settings::consistency::ReadMode;
-use crate::task_context;
 
 /// The header with which clients of Tigris request a linearizable read.
 const TIGRIS_CONSISTENT: &str = "x-tigris-consistent";
@@ -72,17 +71,24 @@ pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> O
     is_candidate.then(|| bucket.clone())
 }
 
-/// Runs a write, and adds the session token to its response if the bucket allows local reads.
-pub(crate) async fn with_token(
+/// Adds the token that the store has returned for a write. [`run_write`] supplies [`SessionToken::Quorum`].
+pub(crate) fn with_token(response: S3Response, token: SessionToken) -> S3Response {
+    let position = (token != SessionToken::Quorum).then(|| token.to_string());
+    response.opt_header(HeaderName::from_static(SESSION), position)
+}
+
+/// Runs a write. Its response has a session token if and only if the bucket allows local reads.
+pub(crate) async fn run_write(
     write: impl Future<Output = Result<S3Response, S3Error>>,
     details: RequestDetails,
 ) -> Result<S3Response, S3Error> {
-    let result = write.await;
-    let token = task_context::with(|context| context.write_token)
-        .flatten()
-        .unwrap_or(SessionToken::Quorum);
-    let token = details.has_local_reads().then(|| token.to_string());
-    Ok(result?.opt_header(HeaderName::from_static(SESSION), token))
+    let mut response = write.await?;
+    if !details.has_local_reads() {
+        response.headers.remove(SESSION);
+    } else if !response.headers.contains_key(SESSION) {
+        response = response.header(HeaderName::from_static(SESSION), SessionToken::Quorum.to_string());
+    }
+    Ok(response)
 }
 
 fn parse_header<T: std::str::FromStr<Err = &'static str>>(
@@ -123,9 +129,16 @@ impl ReadWithMode {
         Ok((consistency.allows_local_reads()).then_some(ReadWithMode { guarantee, outcome }))
     }
 
-    /// Records how the store served the read, and returns the result.
-    pub(crate) fn record<T>(&self, observed: Observed<T>) -> Result<T, StoreError> {
-        let _ = self.outcome.set((observed.token, observed.staleness));
+    /// The guarantee of a read that may have a mode.
+    pub(crate) fn guarantee_of(read: Option<&ReadWithMode>) -> Option<Guarantee> {
+        read.map(|read| read.guarantee)
+    }
+
+    /// Records how the store served a read, if it has a mode, and returns the result.
+    pub(crate) fn record<T>(read: Option<&ReadWithMode>, observed: Observed<T>) -> Result<T, StoreError> {
+        if let Some(read) = read {
+            let _ = read.outcome.set((observed.token, observed.staleness));
+        }
         observed.result
     }
 

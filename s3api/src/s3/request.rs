@@ -21,7 +21,7 @@ use crate::http::headers;
 use crate::http::uri::{Query, Target};
 use crate::object::ObjectKey;
 use crate::object::version::VersionId;
-use crate::store::Origin;
+use crate::store::{Origin, OriginRequest};
 
 /// The parameters of a presigned URL that belong to the signature.
 const SIGNATURE_PARAMETERS: [&str; 8] = [
@@ -67,7 +67,18 @@ impl S3Request {
             Caller::Key(key) => key.clone(),
             Caller::Anonymous => AccessKey(EVERYONE.to_owned()),
         };
-        Ok(Origin { caller, invocation })
+        let (operation, details) = (self.context.operation, &self.body.raw_body.details);
+        let request = Some(OriginRequest {
+            operation: operation.name,
+            is_signed: self.caller != Caller::Anonymous && !operation.is_form(),
+            address: details.peer.address,
+            id: Arc::clone(&details.request_id),
+        });
+        Ok(Origin {
+            caller,
+            invocation,
+            request,
+        })
     }
 
     /// The caller as the initiator of a multipart upload. The users of a role are separate initiators.

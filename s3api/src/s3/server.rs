@@ -19,12 +19,11 @@ use crate::http::error::S3Error;
 use crate::object::hex;
 use crate::settings::Setting;
 use crate::settings::cors::Rules;
-use crate::store::erased::AnyStore;
 use crate::store::{ObjectStore, SessionSigner};
 
 /// The store, the configuration and the caches of a server.
 pub(crate) struct ServerState {
-    pub(crate) store: AnyStore,
+    pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) config: S3ServerConfig,
     /// Supplies the result of `GET /health/serving`, if that differs from readiness.
     pub(crate) serving_check: OnceLock<Arc<dyn Fn() -> HealthFuture + Send + Sync>>,
@@ -42,7 +41,7 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    pub(crate) fn new(store: AnyStore, config: S3ServerConfig) -> ServerState {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, config: S3ServerConfig) -> ServerState {
         ServerState {
             store,
             config,

@@ -12,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::scan::Page;
-use super::{ObjectReader, read_as_body};
+use super::{Reader, read_as_body};
 use crate::body::Body;
 use crate::checksum::Algorithm;
 use crate::encryption::{KeyRing, Seal, UnsealError};
@@ -116,11 +116,6 @@ impl AnnotationName {
     }
 }
 
-/// The error of a store that does not implement annotations.
-pub(super) fn unsupported() -> StoreError {
-    StoreError::Unavailable("this store does not support annotations".to_owned())
-}
-
 /// Whether `text` consists only of characters that are valid in a name.
 pub(crate) fn has_only_name_characters(text: &str) -> bool {
     text.chars()
@@ -154,7 +149,7 @@ impl AnnotationScan {
 /// Encrypts an annotation's text if its object is encrypted. Returns the metadata and the body to store.
 ///
 /// A store calls this with the metadata of the object, before it reads the first chunk of the text.
-pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<(Metadata, Body), StoreError> {
+pub async fn seal(ring: &dyn KeyRing, object: &Metadata, text: Body) -> Result<(Metadata, Body), StoreError> {
     let Some(Seal { method, .. }) = Seal::from_metadata(object).map_err(encryption_error)? else {
         return Ok((Metadata::default(), text));
     };
@@ -164,7 +159,7 @@ pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<
     };
     let wrapping_key = ring.cluster_key(name, None).await?;
     let wrapping_key = wrapping_key.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
-    let (seal, key) = Seal::with_scheme(ring, ring.scheme().await, method, &wrapping_key);
+    let (seal, key) = Seal::new(ring, ring.scheme(), method, &wrapping_key);
     let metadata = Metadata {
         beside: seal.to_internal_metadata(),
         ..Metadata::default()
@@ -173,9 +168,9 @@ pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<
 }
 
 /// Unlocks the reader of an encrypted annotation, so that it returns plaintext.
-pub async fn unlock(ring: &impl KeyRing, text: &mut impl ObjectReader) -> Result<(), StoreError> {
+pub async fn unlock(ring: &dyn KeyRing, text: &mut Reader) -> Result<(), StoreError> {
     if let Some(seal) = Seal::from_metadata(&text.info().metadata).map_err(encryption_error)? {
-        text.try_unlock(seal.open(ring, None).await.map_err(encryption_error)?)?;
+        text.unlock(seal.open(ring, None).await.map_err(encryption_error)?)?;
     }
     Ok(())
 }
@@ -183,8 +178,8 @@ pub async fn unlock(ring: &impl KeyRing, text: &mut impl ObjectReader) -> Result
 /// Prepares an annotation for a copy of its object: decrypts the text, then applies [`seal`] with the metadata of the
 /// copy. `checksum` is the checksum algorithm that was requested for the copy.
 pub async fn prepare_copy(
-    ring: &impl KeyRing,
-    mut text: impl ObjectReader,
+    ring: &dyn KeyRing,
+    mut text: Reader,
     copy: &Metadata,
     checksum: Option<Algorithm>,
 ) -> Result<(Metadata, Body), StoreError> {

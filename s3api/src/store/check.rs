@@ -11,6 +11,7 @@ use crate::bucket::{AccessKey, Action, BucketCreation, BucketInfo, BucketName, C
 use crate::error::StoreError;
 use crate::object::{Metadata, ObjectKey};
 use crate::settings::Settings;
+use crate::store::HeadObject;
 use crate::tags::Tags;
 
 /// An access decision, and the rule that made it.
@@ -39,7 +40,7 @@ struct BucketCheck<'c> {
 /// `BUCKET/KEY` or an ARN. Fails with [`StoreError::InvalidRequest`] if they do not describe a request.
 /// With `session`, the decision is for that session of the key or role.
 pub async fn explain(
-    store: &impl ObjectStore,
+    store: &dyn ObjectStore,
     caller: &AccessKey,
     session: Option<Session>,
     action: &str,
@@ -84,7 +85,7 @@ pub async fn explain(
     let settings = store.settings(&bucket).await?;
     let metadata = match &key {
         None => None,
-        Some(key) => match store.head_object(&bucket, key).await {
+        Some(key) => match store.head_object(HeadObject::current(&bucket, key)).await.result {
             Ok(info) => Some(info.metadata),
             Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => None,
             Err(error) => return Err(error),

@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::ObjectStore;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 
@@ -89,6 +89,15 @@ pub struct RangePage<T> {
     pub next: Option<String>,
 }
 
+/// Whether a read of a range must return the items that have only tombstones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tombstones {
+    /// They are returned.
+    Include,
+    /// The store may omit them.
+    MayOmit,
+}
+
 /// The totals of one partition key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionCounts {
@@ -113,18 +122,9 @@ pub enum PolledItem {
     Purged,
 }
 
-/// The result of polling a range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RangeChanges {
-    /// The items that the client's marker does not cover, by ascending sort key. They include tombstones.
-    pub items: Vec<(String, Item)>,
-    /// The marker for the next poll.
-    pub marker: String,
-}
-
 /// Consecutive items of the result of polling a range. A page can be empty without being the last.
 pub struct ChangesPage {
-    /// The items, as in [`RangeChanges::items`].
+    /// The items that the client's marker does not cover, by ascending sort key. They include tombstones.
     pub items: Vec<(String, Item)>,
     /// What follows them.
     pub end: PageEnd,
@@ -148,88 +148,53 @@ pub trait NextChanges: Send + Sync {
 ///
 /// The caller has authenticated and authorised every call, and has checked the lengths of keys and values. A malformed
 /// token or marker is [`StoreError::InvalidRequest`]. Every future can be dropped at any time.
-pub trait ItemStore: ObjectStore {
+#[async_trait]
+pub trait ItemStore: Send + Sync {
     /// Applies the writes, and returns when all are durable. If a token is malformed, nothing is written. Otherwise the
     /// batch is not atomic, and any of its writes may have taken effect when it fails.
-    fn write_items(
-        &self,
-        bucket: &BucketInfo,
-        writes: Vec<ItemWrite>,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError>;
 
     /// Reads an item. Returns `None` if it was never written, or if its tombstone was purged.
-    fn read_item(
-        &self,
-        bucket: &BucketInfo,
-        key: &ItemKey,
-    ) -> impl Future<Output = Result<Option<Item>, StoreError>> + Send;
+    async fn read_item(&self, bucket: &BucketInfo, key: &ItemKey) -> Result<Option<Item>, StoreError>;
 
-    /// Reads the first page of a range, including items that have only tombstones. The page has at most `limit` items,
-    /// which must be positive, and the store bounds its size in bytes.
-    fn read_items(
+    /// Reads the first page of a range. The page has at most `limit` items, which must be positive, and the store
+    /// bounds its size in bytes.
+    async fn read_items(
         &self,
         bucket: &BucketInfo,
         partition: &str,
         range: &KeyRange,
         limit: usize,
-    ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send;
-
-    /// Like [`read_items`](Self::read_items), but the store may omit items that have only tombstones.
-    fn read_live_items(
-        &self,
-        bucket: &BucketInfo,
-        partition: &str,
-        range: &KeyRange,
-        limit: usize,
-    ) -> impl Future<Output = Result<RangePage<Item>, StoreError>> + Send {
-        self.read_items(bucket, partition, range, limit)
-    }
+        tombstones: Tombstones,
+    ) -> Result<RangePage<Item>, StoreError>;
 
     /// Reads the first page of the partition keys that have a live value. The page has at most `limit` keys, which must
     /// be positive.
-    fn read_index(
+    async fn read_index(
         &self,
         bucket: &BucketInfo,
         range: &KeyRange,
         limit: usize,
-    ) -> impl Future<Output = Result<RangePage<PartitionCounts>, StoreError>> + Send;
+    ) -> Result<RangePage<PartitionCounts>, StoreError>;
 
     /// Waits until the item differs from what the token covers. The token can be [`EMPTY_TOKEN`].
-    fn poll_item(
+    async fn poll_item(
         &self,
         bucket: &BucketInfo,
         key: &ItemKey,
         token: &str,
         timeout: Duration,
-    ) -> impl Future<Output = Result<PolledItem, StoreError>> + Send;
+    ) -> Result<PolledItem, StoreError>;
 
     /// Waits until an ascending range has items that the marker does not cover, or returns `None` when the timeout
-    /// expires. Without a marker, it returns the whole range immediately.
-    fn poll_range(
+    /// expires. Without a marker, it returns the whole range immediately. The result is the first page, whose size in
+    /// bytes the store bounds.
+    async fn poll_range(
         &self,
         bucket: &BucketInfo,
         partition: &str,
         range: &KeyRange,
         marker: Option<&str>,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Option<RangeChanges>, StoreError>> + Send;
-
-    /// Like [`poll_range`](Self::poll_range), but returns only the first page of the result, whose size in bytes the
-    /// store bounds. By default, the result is a single page.
-    fn poll_range_in_pages(
-        &self,
-        bucket: &BucketInfo,
-        partition: &str,
-        range: &KeyRange,
-        marker: Option<&str>,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<ChangesPage>, StoreError>> + Send {
-        let changes = self.poll_range(bucket, partition, range, marker, timeout);
-        async move {
-            Ok(changes.await?.map(|RangeChanges { items, marker }| ChangesPage {
-                items,
-                end: PageEnd::Marker(marker),
-            }))
-        }
-    }
+    ) -> Result<Option<ChangesPage>, StoreError>;
 }

@@ -84,8 +84,8 @@ enum Progress {
 }
 
 /// Lists objects.
-pub async fn list_objects<S: ObjectStore>(
-    store: &S,
+pub async fn list_objects(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<Listing<ListedObject>, StoreError> {
@@ -93,8 +93,8 @@ pub async fn list_objects<S: ObjectStore>(
 }
 
 /// Like [`list_objects`], but truncates the page early once `is_late` returns true.
-pub(crate) async fn list_objects_until<S: ObjectStore>(
-    store: &S,
+pub(crate) async fn list_objects_until(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
     is_late: impl Fn() -> bool,
@@ -115,8 +115,8 @@ pub(crate) async fn list_objects_until<S: ObjectStore>(
 }
 
 /// Lists uploads.
-pub async fn list_uploads<S: ObjectStore>(
-    store: &S,
+pub async fn list_uploads(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<Listing<UploadInfo>, StoreError> {
@@ -124,8 +124,8 @@ pub async fn list_uploads<S: ObjectStore>(
 }
 
 /// Like [`list_uploads`], but truncates the page early once `is_late` returns true.
-pub(crate) async fn list_uploads_until<S: ObjectStore>(
-    store: &S,
+pub(crate) async fn list_uploads_until(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
     is_late: impl Fn() -> bool,

@@ -20,11 +20,11 @@
 
 pub mod annotations;
 pub mod check;
-pub(crate) mod erased;
 mod interface;
 pub mod items;
 pub mod listing;
 pub mod multipart;
+mod origin;
 mod reader;
 mod requests;
 pub mod reservation;
@@ -35,6 +35,10 @@ pub mod versions;
 
 pub use crate::body::ByteStream;
 pub use interface::ObjectStore;
-pub use reader::{ObjectReader, read_as_body};
-pub use requests::{CompleteUpload, CopyObject, NewUpload, Origin, PartPage, PartTarget, PutObject, Rest};
+pub use origin::{Origin, OriginRequest};
+pub use reader::{ObjectReader, Reader, read_as_body};
+pub use requests::{
+    CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, PartPage, PartTarget, PutObject, Rest,
+    Written,
+};
 pub use sessions::{SessionError, SessionSigner};

@@ -262,7 +262,7 @@ fn describe(algorithm: Algorithm, parts: &[&PartInfo]) -> Vec<ObjectPart> {
 ///
 /// As with [`prepare_part`], call this before reading the first chunk.
 pub async fn encrypt_part(
-    ring: &impl KeyRing,
+    ring: &dyn KeyRing,
     upload: &Metadata,
     id: [u8; 16],
     body: &mut Body,
@@ -289,7 +289,7 @@ pub async fn encrypt_part(
 /// The key of an encrypted upload. Returns `None` if the upload is not encrypted, or if it has a customer key and the
 /// request does not include one.
 pub async fn open_upload(
-    ring: &impl KeyRing,
+    ring: &dyn KeyRing,
     upload: &Metadata,
     customer: Option<&CustomerKey>,
 ) -> Result<Option<BodyKey>, StoreError> {

@@ -3,20 +3,126 @@
 use super::annotations::AnnotationDirective;
 use super::multipart::{Completion, PartInfo};
 use super::scan::{UploadId, UploadInfo};
-use crate::bucket::AccessKey;
+use crate::bucket::BucketInfo;
 use crate::checksum::{Algorithm, ChecksumKind};
 use crate::encryption::{BodyKey, CustomerKey};
 use crate::object::condition::WriteCondition;
-use crate::object::{Metadata, ObjectKey};
+use crate::object::version::VersionId;
+use crate::object::{Metadata, ObjectInfo, ObjectKey};
+use crate::reads::{Guarantee, SessionToken};
 
-/// The caller of a modifying request, and the ID by which retries are recognised.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Origin {
-    /// The key that signed the request.
-    pub caller: AccessKey,
-    /// `amz-sdk-invocation-id`, which is the same for all attempts of one SDK call. Because the client chooses it, a
-    /// store must combine it with the caller, bucket, key, condition and digests to derive an operation ID.
-    pub invocation: Option<String>,
+/// One version of an object.
+#[derive(Debug, Clone, Copy)]
+pub struct ObjectAddress<'a> {
+    /// The bucket.
+    pub bucket: &'a BucketInfo,
+    /// The key.
+    pub key: &'a ObjectKey,
+    /// The version ID; `None` for the current version.
+    pub version: Option<&'a VersionId>,
+}
+
+impl<'a> ObjectAddress<'a> {
+    /// The current version of a key.
+    pub fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
+        let version = None;
+        ObjectAddress { bucket, key, version }
+    }
+
+    /// The version with this ID.
+    pub fn by_id(bucket: &'a BucketInfo, key: &'a ObjectKey, id: &'a VersionId) -> Self {
+        let version = Some(id);
+        ObjectAddress { bucket, key, version }
+    }
+}
+
+/// A request to open an object.
+#[derive(Debug, Clone, Copy)]
+pub struct GetObject<'a> {
+    /// The version.
+    pub object: ObjectAddress<'a>,
+    /// The guarantee of a read of the current version, in a bucket that allows [local reads](crate::reads). Any other
+    /// read is linearizable, and its token is [`SessionToken::Quorum`].
+    pub guarantee: Option<Guarantee>,
+    /// Whether the object is going to be copied. A store can read whatever else the copy needs at the same time.
+    pub is_copy_source: bool,
+}
+
+impl<'a> GetObject<'a> {
+    /// A linearizable read of a version.
+    pub fn new(object: ObjectAddress<'a>) -> Self {
+        GetObject {
+            object,
+            guarantee: None,
+            is_copy_source: false,
+        }
+    }
+
+    /// A linearizable read of the current version.
+    pub fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
+        GetObject::new(ObjectAddress::current(bucket, key))
+    }
+
+    /// Sets the guarantee.
+    #[must_use]
+    pub fn with_guarantee(self, guarantee: Option<Guarantee>) -> Self {
+        GetObject { guarantee, ..self }
+    }
+}
+
+/// A request for the attributes of an object.
+#[derive(Debug, Clone, Copy)]
+pub struct HeadObject<'a> {
+    /// The version.
+    pub object: ObjectAddress<'a>,
+    /// As in [`GetObject::guarantee`].
+    pub guarantee: Option<Guarantee>,
+    /// Whether the result must include the checksums that are stored encrypted, if the object's key can be unwrapped.
+    pub needs_checksums: bool,
+    /// The customer key (SSE-C) that decrypts those checksums. A wrong or missing key is not an error.
+    pub customer_key: Option<&'a CustomerKey>,
+}
+
+impl<'a> HeadObject<'a> {
+    /// A linearizable read of a version.
+    pub fn new(object: ObjectAddress<'a>) -> Self {
+        HeadObject {
+            object,
+            guarantee: None,
+            needs_checksums: false,
+            customer_key: None,
+        }
+    }
+
+    /// A linearizable read of the current version.
+    pub fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
+        HeadObject::new(ObjectAddress::current(bucket, key))
+    }
+
+    /// Sets the guarantee.
+    #[must_use]
+    pub fn with_guarantee(self, guarantee: Option<Guarantee>) -> Self {
+        HeadObject { guarantee, ..self }
+    }
+
+    /// Also requests the checksums that are stored encrypted.
+    #[must_use]
+    pub fn with_checksums(self, customer_key: Option<&'a CustomerKey>) -> Self {
+        HeadObject {
+            needs_checksums: true,
+            customer_key,
+            ..self
+        }
+    }
+}
+
+/// The result of a write to an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Written {
+    /// The attributes of the object.
+    pub info: ObjectInfo,
+    /// The session token with which the client's later reads are sure to see the write.
+    pub token: SessionToken,
 }
 
 /// A request to write a single-part object.
@@ -26,6 +132,8 @@ pub struct PutObject {
     pub metadata: Metadata,
     /// The precondition.
     pub condition: WriteCondition,
+    /// Whether this is a browser form upload, which has its own event type.
+    pub is_form: bool,
 }
 
 /// A request to copy an object.
@@ -75,6 +183,18 @@ pub struct CompleteUpload {
     pub condition: WriteCondition,
     /// The customer key (SSE-C) of the request.
     pub customer_key: Option<CustomerKey>,
+}
+
+impl CompleteUpload {
+    /// A request without a customer key.
+    pub fn new(upload: &UploadId, completion: Completion, condition: WriteCondition) -> Self {
+        CompleteUpload {
+            upload: upload.clone(),
+            completion,
+            condition,
+            customer_key: None,
+        }
+    }
 }
 
 /// The stored parts of an upload.

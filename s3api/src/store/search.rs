@@ -2,17 +2,9 @@
 //!
 //! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
-use std::ops::Bound;
-
-use super::ObjectStore;
-use super::scan::{ListedObject, Scan};
-use crate::bucket::BucketInfo;
-use crate::error::StoreError;
+use super::scan::ListedObject;
 use crate::object::{Metadata, Timestamp};
 use crate::query::{Attributes, Filter, user_metadata_name};
-
-/// The maximum number of objects that one call of the default search examines.
-const EXAMINED_MAX_OBJECTS: usize = 1000;
 
 /// Which objects of a bucket to find.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,46 +75,4 @@ impl Attributes for FoundObject {
         };
         value.map(String::as_str)
     }
-}
-
-/// The default of [`ObjectStore::search`]: scans one page, and reads the metadata of each object.
-pub(super) async fn scan_and_filter<S: ObjectStore + ?Sized>(
-    store: &S,
-    bucket: &BucketInfo,
-    search: Search,
-) -> Result<SearchPage, StoreError> {
-    let scan = Scan {
-        prefix: search.prefix,
-        from: Bound::Included(search.from),
-        limit: EXAMINED_MAX_OBJECTS,
-    };
-    let scanned = store.scan(bucket, scan).await?;
-    let mut page = SearchPage {
-        objects: Vec::new(),
-        next: scanned.resume.map(|last| format!("{last}\0")),
-    };
-    for ListedObject { key, .. } in scanned.entries {
-        let info = match store.head_object(bucket, &key).await {
-            Ok(info) => info,
-            Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => continue,
-            Err(error) => return Err(error),
-        };
-        let listed = ListedObject {
-            key,
-            size: info.size,
-            etag: info.etag,
-            modified: info.modified,
-            checksum: info
-                .checksum
-                .map(|checksum| (checksum.value.algorithm(), checksum.kind)),
-            storage_class: info.metadata.storage_class.clone(),
-        };
-        let metadata = info.metadata;
-        let object = FoundObject { listed, metadata };
-        if search.filter.as_ref().is_none_or(|filter| filter.matches(&object)) {
-            page.objects.push(object);
-        }
-    }
-    page.truncate(search.limit);
-    Ok(page)
 }

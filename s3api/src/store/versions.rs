@@ -7,29 +7,18 @@
 //!   that the key does not have fails with [`StoreError::NoSuchVersion`], except that deleting it succeeds.
 //! - A bucket that has any version or delete marker is not empty.
 
-use std::future::Future;
 use std::ops::Bound;
 
-use serde::{Deserialize, Serialize};
-
+use super::ObjectStore;
 use super::listing::{Entry, Listed, Listing, ListingBuilder, Query};
-use super::scan::{ListedObject, Page, Scan, UploadBound, UploadId};
-use super::{ObjectStore, Origin};
+use super::scan::{ListedObject, Page, UploadBound, UploadId};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::Bypass;
 use crate::object::version::VersionId;
-use crate::object::{ObjectInfo, ObjectKey, Timestamp};
-
-/// One version of one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ObjectVersion<'a> {
-    /// The key.
-    pub key: &'a ObjectKey,
-    /// The version ID.
-    pub version: &'a VersionId,
-}
+use crate::object::{ObjectKey, Timestamp};
+use crate::reads::SessionToken;
 
 /// A request to delete an object or one of its versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,6 +34,16 @@ pub struct DeleteObject {
     pub bypass: Bypass,
 }
 
+impl DeleteObject {
+    /// A request to delete the current version if it meets the condition.
+    pub fn current(condition: WriteCondition) -> Self {
+        DeleteObject {
+            condition,
+            ..DeleteObject::default()
+        }
+    }
+}
+
 /// The result of a delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deletion {
@@ -52,10 +51,12 @@ pub struct Deletion {
     pub version: Option<VersionId>,
     /// Whether a delete marker was created or removed.
     pub is_delete_marker: bool,
+    /// The session token with which the client's later reads are sure to see the delete.
+    pub token: SessionToken,
 }
 
 /// A version or a delete marker in a listing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedVersion {
     /// The key.
     pub key: ObjectKey,
@@ -67,25 +68,10 @@ pub struct ListedVersion {
     pub modified: Timestamp,
     /// The object; `None` for a delete marker.
     pub object: Option<ListedObject>,
-}
-
-/// A listed version with its change token.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TrackedVersion {
-    /// The version.
-    pub listed: ListedVersion,
-    /// An opaque value that changes with the version's content, headers, tags, ACL, lock or annotations, and possibly at
-    /// other times. `None` if the store cannot determine one.
+    /// The change token: an opaque value that changes with the version's content, headers, tags, ACL, lock or
+    /// annotations, and possibly at other times. `None` without [`VersionScan::with_tokens`], or if the store cannot
+    /// determine one.
     pub token: Option<u128>,
-}
-
-/// A [`VersionPage`] with change tokens.
-pub type TrackedPage = Page<TrackedVersion, VersionBound>;
-
-pub(super) fn without_tokens(Page { entries, resume }: VersionPage) -> TrackedPage {
-    let entries = entries.into_iter().map(|listed| TrackedVersion { listed, token: None });
-    let entries = entries.collect();
-    Page { entries, resume }
 }
 
 /// Which versions of a bucket to list. They are ordered by key, and newest first within a key.
@@ -97,6 +83,20 @@ pub struct VersionScan {
     pub from: VersionBound,
     /// The maximum number of entries.
     pub limit: usize,
+    /// Whether to determine the [change token](ListedVersion::token) of each version.
+    pub with_tokens: bool,
+}
+
+impl VersionScan {
+    /// A scan without change tokens.
+    pub fn new(prefix: String, from: VersionBound, limit: usize) -> Self {
+        VersionScan {
+            prefix,
+            from,
+            limit,
+            with_tokens: false,
+        }
+    }
 }
 
 /// Where a scan of versions starts.
@@ -116,8 +116,8 @@ pub type VersionPage = Page<ListedVersion, VersionBound>;
 
 /// Lists versions and delete markers with [`Query::delimiter`] applied. Build [`Query::from`] from a [`VersionBound`]
 /// with `into`.
-pub async fn list_versions<S: ObjectStore>(
-    store: &S,
+pub async fn list_versions(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<Listing<ListedVersion>, StoreError> {
@@ -126,28 +126,22 @@ pub async fn list_versions<S: ObjectStore>(
 
 /// Like [`list_versions`]. Also returns the position after a truncated page, which stays valid if versions on the page
 /// are deleted or replaced.
-pub async fn list_version_page<S: ObjectStore>(
-    store: &S,
+pub async fn list_version_page(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
-    let (Listing { entries, truncated }, next) = list_version_page_until(store, bucket, query, false, || false).await?;
-    let entries = entries.into_iter().map(|entry| match entry {
-        Entry::Item(version) => Entry::Item(version.listed),
-        Entry::Prefix(prefix) => Entry::Prefix(prefix),
-    });
-    let entries = entries.collect();
-    Ok((Listing { entries, truncated }, next))
+    list_version_page_until(store, bucket, query, false, || false).await
 }
 
 /// Like [`list_version_page`], but truncates the page early once `is_late` returns true.
-pub(crate) async fn list_version_page_until<S: ObjectStore>(
-    store: &S,
+pub(crate) async fn list_version_page_until(
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     query: Query,
     with_tokens: bool,
     is_late: impl Fn() -> bool,
-) -> Result<(Listing<TrackedVersion>, Option<VersionBound>), StoreError> {
+) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
     let mut builder = ListingBuilder::new(query);
     while let Some((prefix, from, limit)) = builder.next_scan() {
         let from = match from {
@@ -156,11 +150,13 @@ pub(crate) async fn list_version_page_until<S: ObjectStore>(
                 VersionBound::After(key, VersionId::parse(&id).ok_or(StoreError::InvalidVersionId)?)
             }
         };
-        let scan = VersionScan { prefix, from, limit };
-        let page = match with_tokens {
-            true => store.scan_tracked_versions(bucket, scan).await?,
-            false => without_tokens(store.scan_versions(bucket, scan).await?),
+        let scan = VersionScan {
+            prefix,
+            from,
+            limit,
+            with_tokens,
         };
+        let page = store.scan_versions(bucket, scan).await?;
         builder.add_page(Page {
             entries: page.entries,
             resume: page.resume.map(UploadBound::from),
@@ -173,16 +169,16 @@ pub(crate) async fn list_version_page_until<S: ObjectStore>(
     Ok((builder.finish(), next))
 }
 
-fn position_between<S: ObjectStore>(
-    store: &S,
-    last: &Entry<TrackedVersion>,
-    following: &Entry<TrackedVersion>,
+fn position_between(
+    store: &dyn ObjectStore,
+    last: &Entry<ListedVersion>,
+    following: &Entry<ListedVersion>,
 ) -> VersionBound {
     let name = last.name().to_owned();
-    let Some(last) = last.item().map(|last| &last.listed) else {
+    let Some(last) = last.item() else {
         return VersionBound::Key(Bound::Excluded(name));
     };
-    let following = following.item().map(|following| &following.listed);
+    let following = following.item();
     let older = following.filter(|following| following.key == last.key);
     match older {
         Some(older) if last.version.is_null() => VersionBound::After(
@@ -209,80 +205,6 @@ impl Listed for ListedVersion {
     fn key(&self) -> &str {
         self.key.as_str()
     }
-}
-
-impl Listed for TrackedVersion {
-    fn key(&self) -> &str {
-        self.listed.key()
-    }
-}
-
-// The rest of this file implements the trait's defaults, for stores in which every object is a null version.
-
-pub(super) async fn if_null<T, F: Future<Output = Result<T, StoreError>>>(
-    object: ObjectVersion<'_>,
-    on_current: impl FnOnce() -> F,
-) -> Result<T, StoreError> {
-    if !object.version.is_null() {
-        return Err(StoreError::InvalidVersionId);
-    }
-    match on_current().await {
-        Err(StoreError::NoSuchKey) => Err(StoreError::NoSuchVersion),
-        result => result,
-    }
-}
-
-pub(super) async fn delete_null<S: ObjectStore + ?Sized>(
-    store: &S,
-    origin: &Origin,
-    bucket: &BucketInfo,
-    key: &ObjectKey,
-    delete: DeleteObject,
-) -> Result<Deletion, StoreError> {
-    if delete.version.as_ref().is_some_and(|version| !version.is_null()) {
-        return Err(StoreError::InvalidVersionId);
-    }
-    store.delete_object(origin, bucket, key, delete.condition).await?;
-    Ok(Deletion {
-        version: delete.version,
-        is_delete_marker: false,
-    })
-}
-
-/// Restores the null version. It is already current, so only the condition has an effect.
-pub(super) async fn restore_null<S: ObjectStore + ?Sized>(
-    store: &S,
-    bucket: &BucketInfo,
-    object: ObjectVersion<'_>,
-    condition: WriteCondition,
-) -> Result<ObjectInfo, StoreError> {
-    let info = store.head_version(bucket, object, None).await?;
-    condition.holds(Some(&info.etag))?;
-    Ok(info)
-}
-
-pub(super) async fn scan_null<S: ObjectStore + ?Sized>(
-    store: &S,
-    bucket: &BucketInfo,
-    VersionScan { prefix, from, limit }: VersionScan,
-) -> Result<VersionPage, StoreError> {
-    let from = match from {
-        VersionBound::Key(bound) => bound,
-        VersionBound::After(key, version) if version.is_null() => Bound::Excluded(key),
-        VersionBound::After(..) => return Err(StoreError::InvalidVersionId),
-    };
-    let page = store.scan(bucket, Scan { prefix, from, limit }).await?;
-    let entries = page.entries.into_iter().map(|object| ListedVersion {
-        key: object.key.clone(),
-        version: VersionId::null(),
-        is_latest: true,
-        modified: object.modified,
-        object: Some(object),
-    });
-    Ok(Page {
-        entries: entries.collect(),
-        resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
-    })
 }
 
 /// The error for an Object Lock operation in a bucket without Object Lock.

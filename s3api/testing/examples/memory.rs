@@ -3,6 +3,7 @@
 //! The access key is `trellis`, the secret `trellis-secret`, the region `us-east-1`.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use trellis_s3api::front::{S3Server, S3ServerConfig};
@@ -16,7 +17,7 @@ async fn main() -> std::io::Result<()> {
         .unwrap_or(9000);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let store = MemoryStore::new().with_key("trellis", "trellis-secret");
-    let server = S3Server::new(store, S3ServerConfig::default());
+    let server = S3Server::new(Arc::new(store), S3ServerConfig::default());
     let stop = async {
         // If the handler cannot be installed, the server stops at once.
         let _ = tokio::signal::ctrl_c().await;

@@ -4,5 +4,6 @@
 
 #![deny(missing_docs)]
 
+pub mod changes;
 pub mod conformance;
 pub mod memory;

@@ -30,7 +30,8 @@ pub(crate) enum Service {
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    pub(crate) api: S3Server<MemoryStore>,
+    pub(crate) api: S3Server,
+    pub(crate) store: Arc<MemoryStore>,
     stop: Option<oneshot::Sender<()>>,
     task: JoinHandle<()>,
 }
@@ -44,21 +45,21 @@ impl Server {
     }
 
     pub(crate) async fn start_with(config: S3ServerConfig) -> Server {
-        let store = MemoryStore::new().with_key(KEY, SECRET);
+        let store = Arc::new(MemoryStore::new().with_key(KEY, SECRET));
         store.add_key(GUEST, SECRET, BucketCreation::Denied);
         let config = S3ServerConfig {
             clock: Arc::new(|| WallTime::from_seconds(NOW)),
             ..config
         };
-        Server::listen(S3Server::new(store, config), Service::S3).await
+        Server::listen(S3Server::new(store.clone(), config), store, Service::S3).await
     }
 
     /// A K2V server for the same store.
     pub(crate) async fn k2v(&self) -> Server {
-        Server::listen(self.api.clone(), Service::K2v).await
+        Server::listen(self.api.clone(), self.store.clone(), Service::K2v).await
     }
 
-    async fn listen(api: S3Server<MemoryStore>, service: Service) -> Server {
+    async fn listen(api: S3Server, store: Arc<MemoryStore>, service: Service) -> Server {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
@@ -74,6 +75,7 @@ impl Server {
         Server {
             address,
             api,
+            store,
             stop: Some(stop),
             task,
         }

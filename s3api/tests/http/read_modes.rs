@@ -13,12 +13,9 @@ const SESSION: &str = "x-trellis-session";
 
 async fn with_sessions() -> Server {
     let server = Server::start().await;
-    let store = server.api.store();
+    let store = &*server.store;
     let bucket = store.bucket(&BucketName::parse("bucket").unwrap()).await.unwrap();
-    let origin = Origin {
-        caller: bucket.owner.clone(),
-        invocation: None,
-    };
+    let origin = Origin::new(bucket.owner.clone());
     let consistency = Consistency {
         mode: ReadMode::Session,
         ..Consistency::default()

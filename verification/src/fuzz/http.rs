@@ -39,7 +39,7 @@ enum AfterSending {
 }
 
 /// Sends bytes on one connection, and returns the bytes that were received.
-fn exchange(runtime: &Runtime, server: &S3Server<MemoryStore>, sent: &[u8], after_sending: AfterSending) -> Vec<u8> {
+fn exchange(runtime: &Runtime, server: &S3Server, sent: &[u8], after_sending: AfterSending) -> Vec<u8> {
     let (mut client_end, server_end) = duplex(1 << 20);
     let client = async move {
         let mut received = Vec::new();
@@ -60,12 +60,12 @@ fn runtime() -> Runtime {
     runtime.expect("a runtime without I/O cannot fail to build")
 }
 
-fn server() -> S3Server<MemoryStore> {
+fn server() -> S3Server {
     let config = S3ServerConfig {
         clock: Arc::new(|| WallTime::from_seconds(NOW_SECONDS)),
         ..S3ServerConfig::default()
     };
-    S3Server::new(MemoryStore::new().with_key(KEY, SECRET), config)
+    S3Server::new(Arc::new(MemoryStore::new().with_key(KEY, SECRET)), config)
 }
 
 /// Sends arbitrary bytes, as an unauthenticated client can.

@@ -8,9 +8,8 @@ use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use trellis_s3api::store::items::{
-    Item, ItemKey, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
-};
+use trellis_s3api::store::items::{Item, ItemKey, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage};
+use trellis_s3api_testing::changes::RangeChanges;
 
 use super::{Backend, Failure};
 use crate::clock::Clock;

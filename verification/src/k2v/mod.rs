@@ -15,9 +15,8 @@ mod waiting;
 
 use std::time::Duration;
 
-use trellis_s3api::store::items::{
-    Item, ItemKey, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
-};
+use trellis_s3api::store::items::{Item, ItemKey, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage};
+use trellis_s3api_testing::changes::RangeChanges;
 
 pub(crate) use client::{ClientPlan, run_clients};
 pub(crate) use log::Log;

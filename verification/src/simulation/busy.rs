@@ -22,7 +22,7 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::listing::{Entry, Listed, Listing, PAGE_MAX_ENTRIES, Query, list_objects};
 use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::store::{GetObject, ObjectAddress, ObjectStore, Origin, PutObject};
 use trellis_s3api::tags::HEADER as TAGS;
 use trellis_store::ClusterStore;
 
@@ -62,7 +62,7 @@ pub(super) fn adjust(params: &mut Params) {
 pub(super) async fn run_workload(world: &World, seed: u64) {
     let versioning = [Versioning::Enabled, Versioning::Unversioned, Versioning::Suspended][(seed % 3) as usize];
     let name = BucketName::parse("busy").expect("the name is valid");
-    let create = |store: ClusterStore| async move { store.create_bucket(&origin(), &name).await };
+    let create = |store: ClusterStore| async move { store.create_bucket(&origin(), &name, None).await };
     let Some(bucket) = require(world, 0, "CreateBucket", create).await else {
         return;
     };
@@ -87,10 +87,7 @@ pub(super) async fn run_workload(world: &World, seed: u64) {
 }
 
 fn origin() -> Origin {
-    Origin {
-        caller: AccessKey("busy".to_owned()),
-        invocation: None,
-    }
+    Origin::new(AccessKey("busy".to_owned()))
 }
 
 fn key(name: &str) -> ObjectKey {
@@ -139,7 +136,7 @@ async fn put(
         condition,
         ..PutObject::default()
     };
-    let info = store.put_object(&origin, &bucket, &key, put, body).await?;
+    let info = store.put_object(&origin, &bucket, &key, put, body).await?.info;
     Ok(VersionId::from_metadata(&info.metadata))
 }
 
@@ -217,7 +214,7 @@ impl Workload<'_> {
             };
             let request = |store: ClusterStore| async move {
                 let (origin, key) = (origin(), key(&name));
-                store.delete(&origin, &bucket, &key, delete).await
+                store.delete_object(&origin, &bucket, &key, delete).await
             };
             require(self.world, node, "DeleteObject", request)
         };
@@ -261,7 +258,7 @@ impl Workload<'_> {
     async fn get(&self, node: usize, name: &str) -> Option<Vec<u8>> {
         let (bucket, key) = (self.bucket.clone(), key(name));
         let request = |store: ClusterStore| async move {
-            let reader = store.get_object(&bucket, &key).await?;
+            let reader = store.get_object(GetObject::current(&bucket, &key)).await.result?;
             let size = reader.info().size;
             Ok(reader.read(0..size).try_collect::<Vec<_>>().await?.concat())
         };
@@ -290,7 +287,10 @@ impl Workload<'_> {
         );
         let request = |store: ClusterStore| async move {
             let (origin, key) = (origin(), key(HOT));
-            store.change_beside(&origin, &bucket, &key, change).await
+            store
+                .change_internal_metadata(&origin, ObjectAddress::current(&bucket, &key), change)
+                .await
+                .map(|written| written.info)
         };
         require(self.world, node, "PutObjectTagging", request).await;
     }

@@ -1,6 +1,7 @@
 //! Sends HTTP requests to the S3 server of a simulated node, without sockets.
 
 use std::future::pending;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -8,8 +9,7 @@ use hyper::client::conn::http1;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use tokio::io::{DuplexStream, duplex};
-use trellis_s3api::front::S3ServerConfig;
-use trellis_store::assembly::s3_server;
+use trellis_s3api::front::{S3Server, S3ServerConfig};
 use trellis_store::{ClusterStore, NewKey};
 
 use crate::s3client::{Credentials, Reply, Request};
@@ -28,7 +28,7 @@ pub fn credentials(key: &NewKey) -> Credentials {
 /// Sends a signed request to the S3 port.
 pub async fn send(store: ClusterStore, request: Request, credentials: Credentials) -> Reply {
     let request = request.sign("localhost", &credentials).expect("the request is valid");
-    let server = s3_server(store, S3ServerConfig::default());
+    let server = S3Server::new(Arc::new(store), S3ServerConfig::default());
     let (client, socket) = duplex(BUFFER_BYTES);
     Box::pin(exchange(client, request, server.serve_connection(socket, pending()))).await
 }
@@ -37,7 +37,7 @@ pub async fn send(store: ClusterStore, request: Request, credentials: Credential
 pub async fn visit(store: ClusterStore, bucket: String) -> Reply {
     let request = hyper::Request::get("/").header(HOST, format!("{bucket}.localhost"));
     let request = request.body(Full::default()).expect("the request is valid");
-    let websites = s3_server(store, S3ServerConfig::default()).websites(None);
+    let websites = S3Server::new(Arc::new(store), S3ServerConfig::default()).websites(None);
     let (client, socket) = duplex(BUFFER_BYTES);
     Box::pin(exchange(client, request, websites.serve_connection(socket, pending()))).await
 }

@@ -6,17 +6,7 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 500;
 
 /// Files that are longer, each with the reason.
-const LONG_FILES: [(&str, &str); 3] = [
-    (
-        "node/store/src/api/s3/mod.rs",
-        "it is one implementation of `ObjectStore`, which Rust requires in one block",
-    ),
-    (
-        "s3api/src/store/interface.rs",
-        "it is one released trait, which cannot be split without breaking its implementations",
-    ),
-    ("spec/src/flaw.rs", "it is one enum, with a variant for each guard"),
-];
+const LONG_FILES: [(&str, &str); 1] = [("spec/src/flaw.rs", "it is one enum, with a variant for each guard")];
 
 /// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
 /// (`node/env/src/choices.rs`), so they cannot detect that such a field is lost.

@@ -225,10 +225,7 @@ impl Client {
 
     async fn fill(&self, bucket: &str, keys: impl Iterator<Item = String>) {
         let bucket = self.store.bucket(&BucketName::parse(bucket).unwrap()).await.unwrap();
-        let origin = Origin {
-            caller: bucket.owner.clone(),
-            invocation: None,
-        };
+        let origin = Origin::new(bucket.owner.clone());
         let keys: Vec<ObjectKey> = keys.map(|key| ObjectKey::parse(key).unwrap()).collect();
         for chunk in keys.chunks(256) {
             let put = |key| {

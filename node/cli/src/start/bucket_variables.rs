@@ -146,10 +146,7 @@ impl Applier<'_> {
         // Removing the variable removes only the rule that it had set.
         let settings = self.store.settings_uncached(&bucket).await?;
         if document.is_some() || settings.get(Setting::Cors) == cors_document(&previous).ok().as_deref() {
-            let origin = Origin {
-                caller: self.owner.clone(),
-                invocation: None,
-            };
+            let origin = Origin::new(self.owner.clone());
             let change = SettingsChange::from([(Setting::Cors, document)]);
             self.store.change_settings(&origin, &bucket, change).await?;
             let details = json!({ "bucket": name.as_str(), "origins": origins });

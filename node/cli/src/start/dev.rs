@@ -310,8 +310,8 @@ impl DevCluster {
     async fn access_key(&self, requested: Option<NewKey>, deferred: &mut Deferred) -> Result<NewKey, DevError> {
         let store = self.nodes[0].store();
         for key in requested.into_iter().chain(credentials::read(&self.credentials)?) {
-            let credential = store.credential(&key.id).await?;
-            if credential.is_some_and(|credential| credential.secret == key.secret) {
+            let signer = store.signer(&key.id).await?;
+            if signer.is_some_and(|signer| signer.credential.secret == key.secret) {
                 return Ok(key);
             }
         }

@@ -162,7 +162,7 @@ impl FirstStart {
         if self.is_key_from_variables {
             apply_secret(store, node, key, deferred).await?;
         }
-        if store.credential(&key.id).await?.is_none() {
+        if store.signer(&key.id).await?.is_none() {
             tracing::warn!(
                 id = %key.id,
                 "the first access key was deleted, is disabled or has expired, so neither it nor its buckets are created; set \
@@ -181,10 +181,7 @@ impl FirstStart {
         owner: &AccessKey,
         deferred: &mut Deferred,
     ) -> Result<(), StoreError> {
-        let origin = Origin {
-            caller: owner.clone(),
-            invocation: None,
-        };
+        let origin = Origin::new(owner.clone());
         for bucket in &self.buckets {
             if deferred.unrecorded_buckets.contains(bucket) {
                 continue;
@@ -192,7 +189,7 @@ impl FirstStart {
             if store.entry(CREATED_BUCKETS, bucket.as_str()).await?.is_some() {
                 continue;
             }
-            match store.create_bucket(&origin, bucket).await {
+            match store.create_bucket(&origin, bucket, None).await {
                 Ok(_) => {
                     let details = json!({ "bucket": bucket.as_str(), "owner": owner.as_str() });
                     audit::automatic(BUCKETS, "create a bucket", details);

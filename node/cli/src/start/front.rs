@@ -11,12 +11,11 @@ use trellis_admin::metrics::Metrics;
 use trellis_admin::{AdminContext, AdminPages, Endpoints, Verdict};
 use trellis_env::Env;
 use trellis_env::audit::Via;
-use trellis_s3api::front::{Health, RequestMetrics, S3ServerConfig, WallTime};
+use trellis_s3api::front::{Health, RequestMetrics, S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
 use trellis_s3api::tls::Certificates;
 use trellis_store::ClusterStore;
-use trellis_store::assembly::s3_server;
 
 /// Adds the node's clock, health check and metrics to the configuration of the S3 server.
 pub(crate) fn configure(config: S3ServerConfig, env: &Env, context: &AdminContext, metrics: Metrics) -> S3ServerConfig {
@@ -218,13 +217,14 @@ pub(crate) fn open(
     let pages = AdminPages::new(context.clone());
     let probe_context = context.clone();
     let strict_context = context.clone();
-    let server = s3_server(store, with_traffic_history(&config, context, |_| false))
+    let store = Arc::new(store);
+    let server = S3Server::new(store.clone(), with_traffic_history(&config, context, |_| false))
         .with_change_log(pages.change_log(Via::S3))
         .with_query_handler(Arc::new(context.identity().clone()))
         .with_strict_check(Arc::new(move || Box::pin(strict_health(strict_context.clone()))))
         .with_serving_check(Arc::new(move || Box::pin(serving_health(probe_context.clone()))));
     let portal_config = with_traffic_history(&config, context, is_console_check);
-    let portal = Portal::with_store_of(&server, portal_config, pages.clone())
+    let portal = Portal::new(store, portal_config, pages.clone())
         .with_change_log(pages.change_log(Via::AdminPort))
         .with_query_handler(Arc::new(context.identity().clone()));
     let websites = server.websites(ports.domain);

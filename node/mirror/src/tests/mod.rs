@@ -69,8 +69,8 @@ async fn assert_settled(source: &Store, destination: &Store, options: Options) {
 #[tokio::test]
 async fn everything_is_preserved_and_a_second_run_writes_nothing() {
     let (source, destination) = stores(true).await;
-    source.server.store().rotate("office");
-    destination.server.store().rotate("office");
+    source.memory.rotate("office");
+    destination.memory.rotate("office");
     for key in [
         "x/./y",
         "x/../y",
@@ -274,7 +274,7 @@ async fn empty_unreadable_or_identical_source_is_refused() {
 #[tokio::test]
 async fn object_is_not_copied_without_its_encryption_until_that_loss_is_accepted() {
     let (source, mut destination) = stores(true).await;
-    source.server.store().rotate("office");
+    source.memory.rotate("office");
     source.put("sse-kms", &KMS, "one").await;
     source.put("sse-kms", &[], "two").await;
     source.put_with_customer_key("sse-c", "one").await;

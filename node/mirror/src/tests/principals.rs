@@ -20,8 +20,8 @@ fn statement(effect: &str, principal: &str, keys: &str) -> Value {
 
 /// Adds a key with a name.
 fn add_key(store: &Store, id: &str, name: &str) {
-    store.server.store().add_key(id, "secret", BucketCreation::Allowed);
-    store.server.store().name_key(id, name);
+    store.memory.add_key(id, "secret", BucketCreation::Allowed);
+    store.memory.name_key(id, name);
 }
 
 /// A store in which the key `id` has the name `anna`, and may read all but `secret`. Returns the text of its policy too.

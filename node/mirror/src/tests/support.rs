@@ -34,7 +34,7 @@ type Headers<'a> = &'a [(&'a str, &'a str)];
 /// A store with an access key of its own name, and the key `guest`.
 pub(super) struct Store {
     pub(super) profile: Profile,
-    pub(super) server: Arc<S3Server<MemoryStore>>,
+    pub(super) memory: Arc<MemoryStore>,
     s3: Client,
     k2v: Client,
     /// The ledgers of the runs into this store.
@@ -94,16 +94,13 @@ pub(super) fn losses(report: &Report) -> Vec<&'static str> {
 
 impl Store {
     pub(super) async fn start(name: &str) -> Store {
-        let (env, store) = (
-            Env::real(),
-            MemoryStore::new().with_key(name, "secret").with_key("guest", "secret"),
-        );
-        let server = Arc::new(S3Server::new(store, S3ServerConfig::default()));
+        let env = Env::real();
+        let memory = Arc::new(MemoryStore::new().with_key(name, "secret").with_key("guest", "secret"));
+        let server = S3Server::new(memory.clone(), S3ServerConfig::default());
         let ((s3_listener, endpoint), (k2v_listener, k2v_endpoint)) = (listen().await, listen().await);
-        let shared = Arc::clone(&server);
         let serve = async move {
-            let k2v = shared.serve_k2v(vec![Port::new(k2v_listener, None)], pending());
-            tokio::join!(shared.serve(vec![s3_listener], pending()), k2v);
+            let k2v = server.serve_k2v(vec![Port::new(k2v_listener, None)], pending());
+            tokio::join!(server.serve(vec![s3_listener], pending()), k2v);
         };
         env.spawner.spawn("store", Box::pin(serve));
         let profile = Profile {
@@ -122,7 +119,7 @@ impl Store {
             s3: Client::s3(&session, &profile).unwrap(),
             k2v: Client::k2v(&session, &profile).unwrap().unwrap(),
             profile,
-            server,
+            memory,
             ledgers: tempfile::tempdir().unwrap(),
         }
     }

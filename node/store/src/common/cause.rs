@@ -3,6 +3,7 @@
 use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::events::EventType;
+use trellis_s3api::store::Origin;
 use trellis_s3api::tags;
 
 /// The header that stores the ACL of an object.
@@ -36,7 +37,31 @@ pub(crate) enum ChangeCause {
     DeleteAnnotation,
 }
 
+/// A change's operation together with its author, as an event notification reports them.
+#[derive(Clone, Copy)]
+pub(crate) struct Trigger<'a> {
+    pub(crate) cause: ChangeCause,
+    /// `None` for a lifecycle rule.
+    pub(crate) origin: Option<&'a Origin>,
+}
+
 impl ChangeCause {
+    /// This operation, requested by a caller.
+    pub(crate) fn by(self, origin: &Origin) -> Trigger<'_> {
+        Trigger {
+            cause: self,
+            origin: Some(origin),
+        }
+    }
+
+    /// This operation, performed by a lifecycle rule.
+    pub(crate) fn by_rule(self) -> Trigger<'static> {
+        Trigger {
+            cause: self,
+            origin: None,
+        }
+    }
+
     /// The cause of a change to the headers of an object. Tags take precedence over the ACL.
     pub(crate) fn of_headers(change: &InternalMetadataChange) -> Self {
         match (change.get(tags::HEADER), change.contains_key(ACL)) {

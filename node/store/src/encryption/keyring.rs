@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::Coordinator;
 use trellis_env::seeded::NodeRules;
@@ -118,8 +119,9 @@ pub struct EncryptionKeys {
     pub(crate) free_slots: FreeSlots,
 }
 
-impl KeyRing for EncryptionKeys {
-    async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
+impl EncryptionKeys {
+    /// [`KeyRing::cluster_key`], for callers that box the future themselves.
+    pub(crate) async fn key_version(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         // This version is derived from the cluster secret, so it needs no lookup.
         if (name, version) == (DEFAULT_KEY, Some(FIRST_VERSION)) {
             return Ok(Some(to_cluster_key(FIRST_VERSION, &self.wrapping.default_key())));
@@ -141,8 +143,15 @@ impl KeyRing for EncryptionKeys {
             None => Ok(self.look_up_key(name).await?.and_then(|cached| cached.get(version))),
         }
     }
+}
 
-    async fn scheme(&self) -> Scheme {
+#[async_trait]
+impl KeyRing for EncryptionKeys {
+    async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
+        self.key_version(name, version).await
+    }
+
+    fn scheme(&self) -> Scheme {
         Scheme::Gcm
     }
 

@@ -15,14 +15,15 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::Setting;
-use trellis_s3api::settings::events::{Event, EventType, Notifications, ObjectMetadata, cause};
+use trellis_s3api::settings::events::{Event, EventType, Notifications, ObjectMetadata};
+use trellis_s3api::store::Origin;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{BucketId, Object, Row};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, VersionId};
 
 use crate::buckets::Buckets;
-use crate::common::cause::ChangeCause;
+use crate::common::cause::Trigger;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::data::object::attributes;
@@ -49,10 +50,10 @@ impl Notifier {
         key: &ObjectKey,
         op: OpId,
         content: &Content<Row>,
-        change_cause: ChangeCause,
+        trigger: Trigger<'_>,
     ) -> Result<ChangeGuard, StoreError> {
         let object = content.live().and_then(Row::object);
-        self.record_change(bucket, (key, None), op, object, change_cause).await
+        self.record_change(bucket, (key, None), op, object, trigger).await
     }
 
     /// Like [`Self::record`], for a change to an existing version. `object` is the content of the version afterwards.
@@ -63,9 +64,9 @@ impl Notifier {
         version: VersionId,
         op: OpId,
         object: Option<Object>,
-        change_cause: ChangeCause,
+        trigger: Trigger<'_>,
     ) -> Result<ChangeGuard, StoreError> {
-        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change_cause)
+        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), trigger)
             .await
     }
 
@@ -75,10 +76,10 @@ impl Notifier {
         (key, version): (&ObjectKey, Option<VersionId>),
         op: OpId,
         object: Option<&Object>,
-        change_cause: ChangeCause,
+        trigger: Trigger<'_>,
     ) -> Result<ChangeGuard, StoreError> {
         let queue = self.queue.as_ref().filter(|queue| !queue.is_idle());
-        let (Some(queue), Some(event_type)) = (queue, change_cause.event_type()) else {
+        let (Some(queue), Some(event_type)) = (queue, trigger.cause.event_type()) else {
             return Ok(ChangeGuard::none());
         };
         let settings = self.buckets.last_known_settings(bucket).await?;
@@ -98,16 +99,16 @@ impl Notifier {
             size: object.map(|object| object.size),
             etag: object.map(|object| self.etags.decrypt(&object.etag).as_str().to_owned()),
             sequencer: String::new(),
-            cause: cause().unwrap_or_default(),
+            cause: trigger.origin.map(Origin::cause).unwrap_or_default(),
         };
-        let change_cause = Change {
+        let change = Change {
             bucket: bucket.id.0,
             op: op.0,
             event,
             metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
             version: version.map(client_id),
         };
-        let result = Box::pin(queue.record_intent(change_cause, recipients)).await;
+        let result = Box::pin(queue.record_intent(change, recipients)).await;
         result.map_err(|error| {
             // The row store reports every fault as a lack of space, so look up the actual cause.
             let fault = self.coordinator.replica.cells().rows.fault();

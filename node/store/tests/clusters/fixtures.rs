@@ -5,7 +5,7 @@ use trellis_cluster::SINCE_IDENTITY;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin};
+use trellis_s3api::store::{GetObject, ObjectStore, Origin, Reader};
 use trellis_spec::layout::Member;
 use trellis_storage::{MemoryDisk, RowsConfig};
 use trellis_store::ClusterStore;
@@ -34,19 +34,20 @@ pub(crate) fn disk_without_shares() -> MemoryDisk {
 
 /// The caller of all requests, without an ID that would identify retries.
 pub(crate) fn origin() -> Origin {
-    Origin {
-        caller: AccessKey("caller".to_owned()),
-        invocation: None,
-    }
+    Origin::new(AccessKey("caller".to_owned()))
 }
 
 pub(crate) fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).unwrap()
 }
 
+pub(crate) async fn open(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<Reader, StoreError> {
+    store.get_object(GetObject::current(bucket, &key(name))).await.result
+}
+
 /// Reads the entire body of an object.
 pub(crate) async fn get(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<Vec<u8>, StoreError> {
-    let reader = store.get_object(bucket, &key(name)).await?;
+    let reader = open(store, bucket, name).await?;
     let size = reader.info().size;
     let chunks: Vec<_> = reader.read(0..size).try_collect().await?;
     Ok(chunks.concat())

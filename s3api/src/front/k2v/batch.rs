@@ -22,8 +22,7 @@ use crate::http::budget::account::Account;
 use crate::http::budget::{self, meter};
 use crate::http::error::S3Error;
 use crate::s3::request::S3Request;
-use crate::store::erased::DynItemStore;
-use crate::store::items::{ITEM_VALUE_MAX_BYTES, ItemKey, ItemWrite};
+use crate::store::items::{ITEM_VALUE_MAX_BYTES, ItemKey, ItemStore, ItemWrite};
 
 const BODY_MAX_BYTES: usize = 16 << 20;
 /// The maximum number of entries in an InsertBatch or a DeleteBatch.
@@ -117,7 +116,7 @@ pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<O
     for group in searches.chunks(CONCURRENT_DELETIONS) {
         let running: Vec<_> = group
             .iter()
-            .map(|search| delete_range(search.clone(), &*server.items, &bucket, account))
+            .map(|search| delete_range(search.clone(), &*server.store, &bucket, account))
             .collect();
         counts.extend(try_join_all(running).await?);
     }
@@ -180,7 +179,7 @@ impl Deletion {
 /// Deletes the values that a search reads, and returns the number of items. A concurrent write survives.
 async fn delete_range(
     search: Search,
-    store: &dyn DynItemStore,
+    store: &dyn ItemStore,
     bucket: &BucketInfo,
     account: Account,
 ) -> Result<usize, StoreError> {

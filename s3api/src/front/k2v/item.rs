@@ -40,7 +40,7 @@ pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
-    let item = meter::respond(request.account(), || server.items.read_item(&bucket, &key)).await?;
+    let item = meter::respond(request.account(), || server.store.read_item(&bucket, &key)).await?;
     Ok(Outcome::Response(format.response(&item.ok_or(Code::NoSuchKey)?)))
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Sh
             PolledItem::Changed(item) => Some(Some(item)),
             PolledItem::Purged => Some(None),
         };
-        let poll = |timeout| server.items.poll_item(&bucket, &key, &token, timeout).map_ok(change);
+        let poll = |timeout| server.store.poll_item(&bucket, &key, &token, timeout).map_ok(change);
         match wait.run(&server, timeout, poll).await? {
             None => Ok(S3Response::empty(StatusCode::NOT_MODIFIED)),
             Some((Some(item), _memory)) => Ok(format.response(&item)),
@@ -92,7 +92,7 @@ pub(super) async fn write_all(
     bucket: &BucketInfo,
     writes: Vec<ItemWrite>,
 ) -> Result<Outcome, S3Error> {
-    server.items.write_items(bucket, writes).await?;
+    server.store.write_items(bucket, writes).await?;
     Ok(Outcome::Response(S3Response::empty(StatusCode::NO_CONTENT)))
 }
 

@@ -52,9 +52,6 @@ use crate::s3::context::RequestContext;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
-use crate::store::ObjectStore;
-use crate::store::erased::DynItemStore;
-use crate::store::items::ItemStore;
 use revocation::Grants;
 use route::Route;
 use waiting::Shutdown;
@@ -66,10 +63,9 @@ const CONNECTIONS_FACTOR: usize = 4;
 #[derive(Clone)]
 pub(super) struct K2v(Arc<Shared>);
 
-/// The state of the S3 server, with the store's items.
+/// The state of the S3 server, with that of the K2V server.
 struct Backend {
     state: Arc<ServerState>,
-    items: Arc<dyn DynItemStore>,
     grants: Grants,
 }
 
@@ -115,7 +111,7 @@ struct Exchange {
     cors_headers: Option<HeaderMap>,
 }
 
-impl<S: ItemStore> S3Server<S> {
+impl S3Server {
     /// Serves the K2V API on the ports until `shutdown` ends, as [`S3Server::serve`] does. When the server stops,
     /// waiting polls end within a second.
     pub async fn serve_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
@@ -125,14 +121,13 @@ impl<S: ItemStore> S3Server<S> {
 }
 
 impl K2v {
-    pub(super) fn new(server: &S3Server<impl ItemStore>, prefix: &'static str) -> K2v {
+    pub(super) fn new(server: &S3Server, prefix: &'static str) -> K2v {
         let mut config = server.state.config.clone();
         config.connections_max = config.connections_max.saturating_mul(CONNECTIONS_FACTOR);
         config.header_max_bytes = config.header_max_bytes.saturating_add(input::TOKEN_MAX_BYTES);
         K2v(Arc::new(Shared {
             server: Arc::new(Backend {
                 state: Arc::clone(&server.state),
-                items: server.store.clone(),
                 grants: Grants::default(),
             }),
             config,

@@ -140,7 +140,7 @@ impl Document for ReadIndexResponse {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");
         }
-        let (store, cursor) = (&*self.server.items, &mut self.cursor);
+        let (store, cursor) = (&*self.server.store, &mut self.cursor);
         let (bucket, range, limit) = (&self.bucket, &cursor.range, cursor.page_limit);
         let (page, _memory) = meter::read(account, &mut cursor.page_bytes, || {
             store.read_index(bucket, range, limit)
@@ -234,8 +234,8 @@ pub(super) async fn poll(
     let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
     let requester = request.body.raw_body.requester();
     let poll = Box::pin(async move {
-        let (store, partition, marker) = (&*server.items, partition.as_str(), marker.as_deref());
-        let poll = |timeout| store.poll_range_in_pages(&bucket, partition, &range, marker, timeout);
+        let (store, partition, marker) = (&*server.store, partition.as_str(), marker.as_deref());
+        let poll = |timeout| store.poll_range(&bucket, partition, &range, marker, timeout);
         let Some(first) = wait.run(&server, timeout, poll).await? else {
             return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));
         };

@@ -21,7 +21,7 @@ use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 use crate::s3::request::S3Request;
 use crate::session::Rejection;
-use crate::store::{ObjectStore, SessionError};
+use crate::store::SessionError;
 
 /// The interval between two checks of a grant grows by one second per this many watched grants, to limit the store's
 /// load.

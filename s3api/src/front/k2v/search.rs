@@ -18,8 +18,7 @@ use crate::http::budget::account::Account;
 use crate::http::budget::meter;
 use crate::http::budget::pool::Reservation;
 use crate::http::error::S3Error;
-use crate::store::erased::DynItemStore;
-use crate::store::items::{Item, ItemKey, KeyRange, RangePage};
+use crate::store::items::{Item, ItemKey, ItemStore, KeyRange, RangePage, Tombstones};
 
 /// The maximum number of searches that run concurrently.
 const CONCURRENT_SEARCHES: usize = 64;
@@ -114,7 +113,7 @@ impl Scan {
     /// Reads the matching items of the next page.
     pub(super) async fn read_page(
         &self,
-        store: &dyn DynItemStore,
+        store: &dyn ItemStore,
         bucket: &BucketInfo,
     ) -> Result<RangePage<Item>, StoreError> {
         let Cursor { range, page_limit, .. } = &self.cursor;
@@ -128,8 +127,15 @@ impl Scan {
                     next: None,
                 }
             }
-            None if self.search.tombstones => store.read_items(bucket, partition, range, *page_limit).await?,
-            None => store.read_live_items(bucket, partition, range, *page_limit).await?,
+            None => {
+                let tombstones = match self.search.tombstones {
+                    true => Tombstones::Include,
+                    false => Tombstones::MayOmit,
+                };
+                store
+                    .read_items(bucket, partition, range, *page_limit, tombstones)
+                    .await?
+            }
         };
         page.entries.retain(|(_, item)| self.search.matches(item));
         Ok(page)
@@ -155,7 +161,7 @@ impl ReadBatchResponse {
         &mut self,
         account: Account,
     ) -> Result<(Vec<Scan>, Vec<RangePage<Item>>, Reservation), StoreError> {
-        let (store, bucket) = (&*self.server.items, &self.bucket);
+        let (store, bucket) = (&*self.server.store, &self.bucket);
         loop {
             let scans: Vec<Scan> = (self.queued.iter().take(self.group_size).cloned().map(Scan::new)).collect();
             let attempt =
@@ -201,7 +207,7 @@ impl ReadBatchResponse {
 impl Document for ReadBatchResponse {
     async fn write_next(&mut self, account: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(mut scan) = self.current.take() {
-            let (store, bucket, mut page_bytes) = (&*self.server.items, &self.bucket, scan.cursor.page_bytes);
+            let (store, bucket, mut page_bytes) = (&*self.server.store, &self.bucket, scan.cursor.page_bytes);
             let (page, _memory) = meter::read(account, &mut page_bytes, || scan.read_page(store, bucket)).await?;
             scan.cursor.page_bytes = page_bytes;
             self.write_page(out, scan, page);

@@ -21,7 +21,6 @@ use crate::http::response::{ResponseBody, ResponseContext, S3Response, respond};
 use crate::http::uri;
 use crate::reads::{offline, tentative};
 use crate::s3::config::{RequestMetrics, S3ServerConfig};
-use crate::store::ObjectStore;
 
 /// The operation name of website requests in [`RequestMetrics`].
 const OPERATION: &str = "Website";

@@ -18,7 +18,6 @@ use std::collections::hash_map::RandomState;
 use std::fmt;
 use std::future::Future;
 use std::hash::BuildHasher as _;
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,7 +56,7 @@ use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
 use crate::settings::website::{Pages, Website};
 use crate::settings::{Setting, Settings};
-use crate::store::ObjectStore;
+use crate::store::HeadObject;
 use address::{Origin, PageUrl};
 use page::Failure;
 use route::{Redirects, Step};
@@ -78,7 +77,8 @@ const REDIRECTS_MAX: usize = 10;
 const CACHED_WEBSITES_MAX: usize = 1_000;
 
 /// Serves buckets as websites. Clones share all state.
-pub struct Websites<S>(Arc<WebsiteServer>, PhantomData<S>);
+#[derive(Clone)]
+pub struct Websites(Arc<WebsiteServer>);
 
 struct WebsiteServer {
     server: Arc<ServerState>,
@@ -104,24 +104,21 @@ struct Fetch<'r> {
     is_probe: bool,
 }
 
-impl<S: ObjectStore> S3Server<S> {
+impl S3Server {
     /// Creates a website server with the same store and limits. `domain` is an additional base domain for buckets,
     /// without a leading dot.
-    pub fn websites(&self, domain: Option<String>) -> Websites<S> {
-        Websites(
-            Arc::new(WebsiteServer {
-                server: Arc::clone(&self.state),
-                domain,
-                cache: Mutex::default(),
-                seed: RandomState::new().hash_one("request ids of websites"),
-                requests: AtomicU64::new(0),
-            }),
-            PhantomData,
-        )
+    pub fn websites(&self, domain: Option<String>) -> Websites {
+        Websites(Arc::new(WebsiteServer {
+            server: Arc::clone(&self.state),
+            domain,
+            cache: Mutex::default(),
+            seed: RandomState::new().hash_one("request ids of websites"),
+            requests: AtomicU64::new(0),
+        }))
     }
 }
 
-impl<S: ObjectStore> Websites<S> {
+impl Websites {
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(self.0.clone(), ports, shutdown).await;
@@ -302,7 +299,8 @@ impl WebsiteServer {
         let store = &self.server.store;
         let mode = ReadWithMode::from_request(&HeaderMap::new(), &*store.settings(fetch.bucket).await?, false)?;
         let guarantee = mode.map_or(Guarantee::Linearizable, |mode| mode.guarantee);
-        match store.head_object_with(fetch.bucket, &key, None, guarantee).await.result {
+        let head = HeadObject::current(fetch.bucket, &key).with_guarantee(Some(guarantee));
+        match store.head_object(head).await.result {
             Ok(_) => Ok(true),
             Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => Ok(false),
             Err(error) => Err(error.into()),
@@ -426,13 +424,7 @@ fn redirect_location(response: &S3Response) -> Option<String> {
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
 }
 
-impl<S> Clone for Websites<S> {
-    fn clone(&self) -> Websites<S> {
-        Websites(Arc::clone(&self.0), PhantomData)
-    }
-}
-
-impl<S> fmt::Debug for Websites<S> {
+impl fmt::Debug for Websites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Websites")
             .field("domain", &self.0.domain)

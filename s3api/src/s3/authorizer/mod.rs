@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 pub(crate) use global::require_global;
 
-use super::address::Address;
 use super::consistency::ReadWithMode;
 use super::facts::{Entry, RequestFacts};
 use super::request::S3Request;
@@ -35,8 +34,8 @@ use crate::object::version::VersionId;
 use crate::object::{ObjectInfo, ObjectKey};
 use crate::settings::versioning::Versioning;
 use crate::settings::{Setting, Settings};
-use crate::store::ObjectStore;
 use crate::store::scan::UploadId;
+use crate::store::{HeadObject, ObjectAddress};
 
 /// Authorises the actions of one request in one bucket.
 pub(crate) struct Authorizer<'c> {
@@ -174,8 +173,8 @@ impl<'c> Authorizer<'c> {
     }
 
     /// The addressed version of `key`.
-    pub(crate) fn address<'a>(&'a self, key: &'a ObjectKey) -> Address<'a> {
-        Address {
+    pub(crate) fn address<'a>(&'a self, key: &'a ObjectKey) -> ObjectAddress<'a> {
+        ObjectAddress {
             bucket: &self.bucket,
             key,
             version: self.version.as_ref(),
@@ -231,7 +230,7 @@ impl<'c> Authorizer<'c> {
     pub(crate) async fn require_delete(
         &self,
         server: &ServerState,
-        object: Address<'_>,
+        object: ObjectAddress<'_>,
         etag: Option<&str>,
     ) -> Result<(), S3Error> {
         let mut permission = self.permission("DeleteObject", Action::Write, Some(object.key));
@@ -247,7 +246,7 @@ impl<'c> Authorizer<'c> {
 
     /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes
     /// that.
-    pub(crate) async fn may_bypass(&self, server: &ServerState, object: Address<'_>) -> Result<bool, S3Error> {
+    pub(crate) async fn may_bypass(&self, server: &ServerState, object: ObjectAddress<'_>) -> Result<bool, S3Error> {
         let mut permission = self.permission("BypassGovernanceRetention", Action::Administer, Some(object.key));
         permission.version = object.version;
         Ok(self.resolve_verdict(server, permission).await? == Verdict::Allowed)
@@ -301,7 +300,7 @@ impl<'c> Authorizer<'c> {
             return Ok(false);
         }
         let id = UploadId(self.request.query.get("uploadId").unwrap_or_default().to_owned());
-        let page = server.store.list_parts(&self.bucket, &key, &id, 0, 0).await?;
+        let page = server.store.list_parts(&self.bucket, &key, &id, 0, 0, None).await?;
         Ok(page.upload.initiator == Some(self.request.initiator()?.caller))
     }
 
@@ -330,17 +329,15 @@ impl<'c> Authorizer<'c> {
         if early_verdict != Verdict::NeedsObject {
             return Ok(early_verdict);
         }
-        let address = Address {
+        let address = ObjectAddress {
             version: permission.version,
             ..self.address(key)
         };
         // A read is authorised here only for websites. The lookup must use the same read mode as the read itself.
         let is_read = matches!(self.request.context.operation.name, "GetObject" | "HeadObject");
-        let lookup = match is_read.then(|| self.read_with_mode(false)).transpose()?.flatten() {
-            Some(mode) => address.head_in_mode(&server.store, None, Some(&mode)).await,
-            None => address.head(&server.store).await,
-        };
-        match lookup {
+        let mode = is_read.then(|| self.read_with_mode(false)).transpose()?.flatten();
+        let head = HeadObject::new(address).with_guarantee(ReadWithMode::guarantee_of(mode.as_ref()));
+        match server.store.head_object(head).await.result {
             Ok(info) => Ok(evaluate(object_subject(&info), Some(&info))),
             Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => {
                 match evaluate(Subject::None, None) {

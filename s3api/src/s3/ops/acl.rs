@@ -20,12 +20,12 @@ use crate::object::import::UNKNOWN_GRANTEE;
 use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::headers::{FULL_CONTROL, READ, READ_ACP, WRITE, WRITE_ACP};
 use crate::routing::operation::Operation;
-use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
+use crate::store::{HeadObject, ObjectAddress};
 
 /// The grant headers, in the order in which their grants appear in an ACL.
 pub(super) const GRANT_HEADERS: [(&str, Permission); 5] = [
@@ -224,16 +224,18 @@ pub(crate) async fn handle(
     let settings = server.store.settings(&bucket).await?;
     let rules = settings.rules(&bucket);
     let (key, version) = (request.target.key().cloned(), request.version()?);
-    let address = key.as_ref().map(|key| Address {
+    let address = key.as_ref().map(|key| ObjectAddress {
         bucket: &bucket,
         key,
         version: version.as_ref(),
     });
     let object = match address {
         Some(address) => Some(
-            address
-                .head(&server.store)
+            server
+                .store
+                .head_object(HeadObject::new(address))
                 .await
+                .result
                 .map_err(|error| object_error(error, &request, &bucket))?,
         ),
         None => None,
@@ -276,11 +278,13 @@ pub(crate) async fn handle(
     })?;
     acl.owner = owner;
     let text = stored_text(&acl);
+    let mut response = S3Response::empty(StatusCode::OK);
     if text != stored {
         match address {
             Some(address) => {
                 let change = InternalMetadataChange::from([(ACL.to_owned(), text)]);
-                address.change_internal_metadata(&server.store, &origin, change).await?;
+                let written = server.store.change_internal_metadata(&origin, address, change).await?;
+                response = with_token(response, written.token);
             }
             None => {
                 let change = SettingsChange::from([(Setting::Acl, text)]);
@@ -288,7 +292,7 @@ pub(crate) async fn handle(
             }
         }
     }
-    Ok(respond(S3Response::empty(StatusCode::OK)))
+    Ok(respond(response))
 }
 
 /// Parses the `AccessControlPolicy` document for a resource that `resource_owner` owns.

@@ -23,7 +23,6 @@ use crate::object::condition::WriteCondition;
 use crate::object::version::VersionId;
 use crate::routing::headers::OBJECT_IF_MATCH;
 use crate::routing::operation::Operation;
-use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
@@ -31,7 +30,7 @@ use crate::store::annotations::{
     self, ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan,
     InvalidName, NAME_MAX_BYTES, PutAnnotation, TEXT_MAX_BYTES,
 };
-use crate::store::{ObjectReader, ObjectStore};
+use crate::store::{HeadObject, ObjectAddress};
 
 const DIRECTIVE: &str = "x-amz-object-annotation-directive";
 const OBJECT_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-object-version-id");
@@ -47,14 +46,18 @@ pub(crate) async fn handle(
     let (key, mut version) = (request.object_key()?, request.version()?);
     if version.is_none() && Authorizer::for_authorized(&request, &bucket).rules().is_versioned {
         // The response names the version, so the operation must apply to exactly that one.
-        let current = server.store.head_object(&bucket, &key).await;
+        let current = server
+            .store
+            .head_object(HeadObject::current(&bucket, &key))
+            .await
+            .result;
         version = VersionId::from_metadata(
             &current
                 .map_err(|error| object_error(error, &request, &bucket))?
                 .metadata,
         );
     }
-    let object = Address {
+    let object = ObjectAddress {
         bucket: &bucket,
         key: &key,
         version: version.as_ref(),
@@ -68,7 +71,7 @@ pub(crate) async fn handle(
     Ok(response?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
 }
 
-async fn put(server: &ServerState, mut request: S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
+async fn put(server: &ServerState, mut request: S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let put = PutAnnotation {
         name: parse_name(&request)?,
@@ -83,7 +86,7 @@ async fn put(server: &ServerState, mut request: S3Request, object: Address<'_>) 
         object,
     )
     .await?;
-    let result = object.put_annotation(&server.store, &origin, put, text, bypass).await;
+    let result = server.store.put_annotation(&origin, object, put, text, bypass).await;
     let info = result.map_err(|error| object_error(error, &request, object.bucket))?;
     let content = format!(
         "<Key>{}</Key><AnnotationName>{name}</AnnotationName>",
@@ -119,11 +122,11 @@ async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
     }
 }
 
-async fn get(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
+async fn get(server: &ServerState, request: &S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let name = parse_name(request)?;
-    let result = object.get_annotation(&server.store, &name).await;
+    let result = server.store.get_annotation(object, &name).await;
     let mut reader = result.map_err(|error| object_error(error, request, object.bucket))?;
-    annotations::unlock(&server.store, &mut reader).await?;
+    annotations::unlock(&*server.store, &mut reader).await?;
     let info = reader.info();
     let mut response = S3Response::empty(StatusCode::OK)
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
@@ -139,7 +142,7 @@ async fn get(server: &ServerState, request: &S3Request, object: Address<'_>) -> 
     Ok(S3Response { content, ..response })
 }
 
-async fn list(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
+async fn list(server: &ServerState, request: &S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let prefix = request.query.text(PREFIX).unwrap_or_default();
     if prefix.len() > NAME_MAX_BYTES || !annotations::has_only_name_characters(prefix) {
         return Err(Code::InvalidPrefix.into());
@@ -159,7 +162,7 @@ async fn list(server: &ServerState, request: &S3Request, object: Address<'_>) ->
         after: token.map(list::decode_token).transpose()?,
         limit: limit as usize,
     };
-    let page = object.list_annotations(&server.store, scan).await;
+    let page = server.store.list_annotations(object, scan).await;
     let AnnotationPage { entries, resume } = page.map_err(|error| object_error(error, request, object.bucket))?;
     let element = |name: &str, value: Option<String>| {
         let value = value.map(|value| format!("<{name}>{}</{name}>", escape(&value)));
@@ -196,7 +199,7 @@ fn format_entry(Annotation { name, info }: &Annotation) -> String {
     )
 }
 
-async fn delete(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
+async fn delete(server: &ServerState, request: &S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let (name, condition) = (parse_name(request)?, parse_condition(request)?);
     let bypass = lock::bypass(
@@ -206,7 +209,9 @@ async fn delete(server: &ServerState, request: &S3Request, object: Address<'_>) 
         object,
     )
     .await?;
-    let deleted = object.delete_annotation(&server.store, &origin, &name, condition, bypass);
+    let deleted = server
+        .store
+        .delete_annotation(&origin, object, &name, condition, bypass);
     deleted
         .await
         .map_err(|error| object_error(error, request, object.bucket))?;
@@ -237,7 +242,7 @@ fn parse_condition(request: &S3Request) -> Result<WriteCondition, S3Error> {
 pub(super) async fn copy_directive(
     server: &ServerState,
     request: &S3Request,
-    source: Address<'_>,
+    source: ObjectAddress<'_>,
     destination: &BucketInfo,
 ) -> Result<AnnotationDirective, S3Error> {
     match headers::text(&request.headers, DIRECTIVE)? {
@@ -266,7 +271,7 @@ pub(super) async fn copy_directive(
     {
         return Ok(AnnotationDirective::Copy);
     }
-    let first_page = source.list_annotations(&server.store, AnnotationScan::first(1)).await?;
+    let first_page = server.store.list_annotations(source, AnnotationScan::first(1)).await?;
     match first_page.entries.is_empty() {
         true => Ok(AnnotationDirective::Exclude),
         false => Err(Code::AccessDenied.into()),

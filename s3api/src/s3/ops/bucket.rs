@@ -27,7 +27,6 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::consistency::ContentAddressing;
 use crate::settings::{Setting, SettingsChange};
-use crate::store::erased::AnyStore;
 use crate::store::scan::BucketScan;
 use crate::store::versions::{VersionBound, VersionScan};
 use crate::store::{ObjectStore, Rest};
@@ -74,7 +73,7 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
         limit: limit as usize,
     };
     let listing = match (is_this_region, &request.identity) {
-        (true, None) => server.store.list_buckets_page(caller, &scan).await?,
+        (true, None) => server.store.list_buckets(caller, &scan).await?,
         (true, Some(identity)) => scan.page_of(visible_buckets(server, request, identity).await?),
         (false, _) => scan.page_of(Vec::new()),
     };
@@ -136,7 +135,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
     }
     let dialect = compatibility::adapt_creation(&mut request);
     let mut settings = parse_access_settings(server, &request.headers, &origin.caller).await?;
-    settings.append(&mut versioning::for_new_bucket(server, &request.headers)?);
+    settings.append(&mut versioning::for_new_bucket(&request.headers)?);
     let addressing = content_addressing::for_new_bucket(&request.headers)?;
     if let Some(initial) = addressing.map(|addressing| addressing.settings()) {
         initial.check_transition(&initial.changed(&settings).ok_or(StoreError::EntityTooLarge)?)?;
@@ -159,15 +158,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
             require_global(&request, action, name.as_str(), true)?;
         }
     }
-    let created = match addressing {
-        Some(addressing) => {
-            server
-                .store
-                .create_content_addressed_bucket(&origin, &name, addressing)
-                .await
-        }
-        None => server.store.create_bucket(&origin, &name).await,
-    };
+    let created = server.store.create_bucket(&origin, &name, addressing).await;
     let is_new = created.is_ok();
     let bucket = match created {
         Err(StoreError::BucketAlreadyOwnedByYou) if server.config.reported_region() == LEGACY_REGION => {
@@ -236,19 +227,15 @@ async fn recreate(
     }
     // A retry may complete an interrupted creation. It must not enable Object Lock on a bucket that is in use, because
     // that cannot be undone.
-    if settings.contains_key(&Setting::ObjectLock) && !is_empty(&server.store, &authorizer.bucket).await? {
+    if settings.contains_key(&Setting::ObjectLock) && !is_empty(&*server.store, &authorizer.bucket).await? {
         let message = "The bucket already exists without Object Lock. Use PutObjectLockConfiguration to enable it.";
         return Err(S3Error::with(Code::BucketAlreadyOwnedByYou, message));
     }
     Ok(authorizer.bucket)
 }
 
-async fn is_empty(store: &AnyStore, bucket: &BucketInfo) -> Result<bool, StoreError> {
-    let scan = VersionScan {
-        prefix: String::new(),
-        from: VersionBound::Key(Bound::Unbounded),
-        limit: 1,
-    };
+async fn is_empty(store: &dyn ObjectStore, bucket: &BucketInfo) -> Result<bool, StoreError> {
+    let scan = VersionScan::new(String::new(), VersionBound::Key(Bound::Unbounded), 1);
     let page = store.scan_versions(bucket, scan).await?;
     Ok(page.entries.is_empty() && page.resume.is_none())
 }

@@ -22,7 +22,7 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::compatibility::{Dialect, TAG};
 use crate::settings::{Setting, Settings, SettingsChange};
-use crate::store::ObjectStore;
+use crate::store::HeadObject;
 use crate::store::listing::{Query, list_uploads};
 use crate::store::scan::UploadBound;
 use crate::store::versions::list_versions;
@@ -110,7 +110,12 @@ pub(super) async fn stored_key(
     let Some(stored) = stored.filter(|stored| *stored != key) else {
         return Ok(key);
     };
-    match Box::pin(server.store.head_object(&authorizer.bucket, &key)).await {
+    match server
+        .store
+        .head_object(HeadObject::current(&authorizer.bucket, &key))
+        .await
+        .result
+    {
         Err(StoreError::NoSuchKey) => Ok(stored),
         Ok(_) | Err(StoreError::DeleteMarker { .. }) => Err(authorizer.ambiguous_key_error(&key)),
         Err(error) => Err(error.into()),
@@ -236,8 +241,8 @@ async fn reject_leading_slashes(server: &ServerState, bucket: &BucketInfo) -> Re
         limit: 1,
     };
     // Uploads come first, so that one that completes in between is found as a version.
-    let uploads = list_uploads(&server.store, bucket, query.clone()).await?;
-    let versions = list_versions(&server.store, bucket, query).await?;
+    let uploads = list_uploads(&*server.store, bucket, query.clone()).await?;
+    let versions = list_versions(&*server.store, bucket, query).await?;
     if uploads.entries.is_empty() && versions.entries.is_empty() {
         return Ok(());
     }

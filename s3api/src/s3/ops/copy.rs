@@ -27,13 +27,13 @@ use crate::http::{headers, range};
 use crate::object::condition::ReadVerdict;
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
-use crate::s3::address::{Address, parse_version};
+use crate::s3::address::parse_version;
 use crate::s3::authorizer::Authorizer;
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::content_addressing::hash_in;
-use crate::store::erased::AnyReader;
-use crate::store::{CopyObject, ObjectReader, ObjectStore};
+use crate::store::{CopyObject, GetObject, ObjectAddress, Reader, Written};
 use crate::tags::Tags;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
@@ -51,7 +51,7 @@ const MODIFYING_HEADERS: [&str; 7] = [
 
 pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let opened = open_source(server, &request).await?;
-    let source_address = Address {
+    let source_address = ObjectAddress {
         bucket: &opened.bucket,
         key: &opened.key,
         version: opened.version.as_ref(),
@@ -96,7 +96,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
         ))
     };
     let write = server.store.copy_object(&origin, source, &bucket, &key, copy);
-    let info = with_early_response(write, prediction).await?;
+    let Written { info, token } = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyObjectResult");
     writer
         .optional("ChecksumType", info.checksum.map(|checksum| checksum.kind.name()))
@@ -105,7 +105,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
     write_object_checksum(&mut writer, &info);
     let response = with_source(S3Response::xml(writer.finish()), source_version.as_ref());
     let response = with_expiration(
-        with_new_version(response, &info),
+        with_new_version(with_token(response, token), &info),
         &request.context.settings(),
         &key,
         &info,
@@ -166,7 +166,7 @@ struct Source {
     version: Option<VersionId>,
     /// The SHA-256 of the source, if its bucket is content-addressed.
     verified_hash: Option<[u8; 32]>,
-    reader: AnyReader,
+    reader: Reader,
     encryption: Option<(Seal, BodyKey)>,
 }
 
@@ -180,10 +180,11 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
     key = compatibility::stored_key(server, request, &authorizer, key).await?;
     let copies_object = request.context.operation.name == "CopyObject";
-    let mut lookup = match copies_object {
-        true => authorizer.address(&key).get_copy_source(&server.store).await,
-        false => authorizer.address(&key).get(&server.store).await,
+    let get = GetObject {
+        is_copy_source: copies_object,
+        ..GetObject::new(authorizer.address(&key))
     };
+    let mut lookup = server.store.get_object(get).await.result;
     let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
         Err(StoreError::DeleteMarker { .. }) => authorizer.version.is_none(),
@@ -193,9 +194,13 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
         key = compatibility::stored_key(server, request, &authorizer, key).await?;
-        lookup = authorizer.address(&key).get(&server.store).await;
+        lookup = server
+            .store
+            .get_object(GetObject::new(authorizer.address(&key)))
+            .await
+            .result;
     }
-    let read = authorizer.read(&key, pin!(ready(lookup)), AnyReader::info).await;
+    let read = authorizer.read(&key, pin!(ready(lookup)), |reader| reader.info()).await;
     let mut reader = read.map_err(source_error)?;
     let encryption = encryption::unlock(server, request, "x-amz-copy-source-", &mut reader).await?;
     request.context.set_copy_source(&authorizer.bucket, &bucket, &key);

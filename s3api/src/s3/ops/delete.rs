@@ -18,13 +18,15 @@ use crate::object::condition::{EtagSet, WriteCondition};
 use crate::object::lock::Bypass;
 use crate::object::version::{VERSION_ID, VersionId};
 use crate::object::{Etag, ObjectKey, Timestamp};
+use crate::reads::SessionToken;
 use crate::routing::headers::{IF_MODIFIED, IF_SIZE};
-use crate::s3::address::{Address, parse_version};
+use crate::s3::address::parse_version;
 use crate::s3::authorizer::Authorizer;
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 use crate::store::versions::{DeleteObject, Deletion};
+use crate::store::{HeadObject, ObjectAddress};
 
 /// The maximum number of keys in one request.
 const KEYS_MAX: usize = 1000;
@@ -52,7 +54,7 @@ pub(crate) async fn delete_object(server: &ServerState, request: S3Request) -> R
         .delete(server, &request, &authorizer, authorizer.address(&key))
         .await?;
     let name = HeaderName::from_static;
-    Ok(S3Response::empty(StatusCode::NO_CONTENT)
+    Ok(with_token(S3Response::empty(StatusCode::NO_CONTENT), deletion.token)
         .opt_header(name(VERSION_ID), deletion.version.as_ref().map(VersionId::as_str))
         .opt_header(name(DELETE_MARKER), deletion.is_delete_marker.then_some("true")))
 }
@@ -89,7 +91,7 @@ impl Preconditions {
         server: &ServerState,
         request: &S3Request,
         authorizer: &Authorizer<'_>,
-        address: Address<'_>,
+        address: ObjectAddress<'_>,
     ) -> Result<Deletion, S3Error> {
         content_addressing::check_delete(&authorizer.settings)?;
         let mut delete = DeleteObject {
@@ -101,7 +103,7 @@ impl Preconditions {
             delete.bypass = lock::bypass(server, request, authorizer, address).await?;
         }
         if self.size.is_some() || self.modified.is_some() {
-            let current = match address.head(&server.store).await {
+            let current = match server.store.head_object(HeadObject::new(address)).await.result {
                 Ok(current) => current,
                 Err(error) => return self.handle_missing(error, address),
             };
@@ -118,25 +120,32 @@ impl Preconditions {
             delete.condition = WriteCondition::replace(current.etag);
         }
         let origin = request.origin()?;
-        match server.store.delete(&origin, address.bucket, address.key, delete).await {
+        match server
+            .store
+            .delete_object(&origin, address.bucket, address.key, delete)
+            .await
+        {
             Ok(deletion) => Ok(deletion),
             // A condition does not distinguish a delete marker from a missing object.
-            Err(StoreError::NoSuchKey) if authorizer.rules().is_versioned => match address.head(&server.store).await {
-                Ok(_) => Err(Code::PreconditionFailed.into()),
-                Err(error) => self.handle_missing(error, address),
-            },
+            Err(StoreError::NoSuchKey) if authorizer.rules().is_versioned => {
+                match server.store.head_object(HeadObject::new(address)).await.result {
+                    Ok(_) => Err(Code::PreconditionFailed.into()),
+                    Err(error) => self.handle_missing(error, address),
+                }
+            }
             Err(error) => self.handle_missing(error, address),
         }
     }
 
     /// The result if the store did not find the object. A missing object fails `If-Match`, unless the request has a
     /// unique version ID: such a version cannot have been replaced, so the request is a retry.
-    fn handle_missing(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, S3Error> {
+    fn handle_missing(&self, error: StoreError, address: ObjectAddress<'_>) -> Result<Deletion, S3Error> {
         let counts_as_deleted = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
         match (error, counts_as_deleted) {
             (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => Ok(Deletion {
                 version: address.version.cloned(),
                 is_delete_marker: false,
+                token: SessionToken::Quorum,
             }),
             (StoreError::NoSuchVersion, false) => Err(Code::NoSuchKey.into()),
             (StoreError::DeleteMarker { .. }, _) => Err(Code::PreconditionFailed.into()),
@@ -161,7 +170,13 @@ pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request)
         .collect()
         .await;
     let report = report(&objects, &results, delete.boolean("Quiet") == Some(true));
-    Ok(S3Response::xml(report))
+    // A token covers only one key, and makes a read of any other key linearizable.
+    let tokens = results.iter().flatten().map(|deletion| deletion.token);
+    let token = tokens.rev().find(|token| *token != SessionToken::Quorum);
+    Ok(with_token(
+        S3Response::xml(report),
+        token.unwrap_or(SessionToken::Quorum),
+    ))
 }
 
 /// Deletes one entry of a DeleteObjects.
@@ -175,7 +190,7 @@ async fn delete_entry(
     let version = version.transpose()?;
     let (key, preconditions) = parse_entry(object)?;
     let key = compatibility::stored_key(server, request, authorizer, key).await?;
-    let address = Address {
+    let address = ObjectAddress {
         version: version.as_ref(),
         ..authorizer.address(&key)
     };

@@ -24,8 +24,8 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::Settings;
 use crate::settings::versioning::Versioning;
+use crate::store::Rest;
 use crate::store::scan::UploadId;
-use crate::store::{ObjectStore, Rest};
 use crate::task_context;
 
 /// The interval between attempts to reserve a version ID.
@@ -121,7 +121,7 @@ impl<'a> Predictor<'a> {
         let limit = if needs_size { PAGE_PARTS } else { 1 };
         let (store, mut size, mut after) = (&self.server.store, 0_u64, 0);
         loop {
-            let page = store.list_parts(self.bucket, self.key, upload, after, limit);
+            let page = store.list_parts(self.bucket, self.key, upload, after, limit, None);
             let page = page.await.ok()?;
             for part in &page.parts {
                 if numbers.binary_search(&part.number).is_ok() {

@@ -13,13 +13,12 @@ use crate::object::import::{
 };
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey};
-use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::compatibility;
 use crate::settings::lifecycle::DAY_MS;
-use crate::store::ObjectStore;
+use crate::store::ObjectAddress;
 use crate::store::annotations::AnnotationScan;
 
 /// Adds the modification time that a write requests to its metadata, and returns whether it requests one.
@@ -80,7 +79,7 @@ pub(super) async fn inspect_bucket(
     response: S3Response,
 ) -> Result<S3Response, S3Error> {
     let has_items = server.store.may_have_items(bucket).await?;
-    let day_ms = server.store.lifecycle_day_ms().await?;
+    let day_ms = server.store.lifecycle_day_ms();
     let short_day = (day_ms != DAY_MS).then(|| day_ms.to_string());
     let response = response.opt_header(HeaderName::from_static(LIFECYCLE_DAY_MS), short_day);
     Ok(with_properties(
@@ -99,7 +98,7 @@ pub(super) async fn inspect_object(
 ) -> S3Response {
     let has_acl = info.metadata.beside.contains_key(ACL) || !authorizer.may_read("GetObjectAcl", key, info);
     let version = VersionId::from_metadata(&info.metadata);
-    let address = Address {
+    let address = ObjectAddress {
         bucket: &authorizer.bucket,
         key,
         version: version.as_ref(),
@@ -110,7 +109,7 @@ pub(super) async fn inspect_object(
         limit: 1,
     };
     let has_annotations = !authorizer.may_read("ListObjectAnnotations", key, info) || {
-        let page = address.list_annotations(&server.store, scan).await;
+        let page = server.store.list_annotations(address, scan).await;
         !page.is_ok_and(|page| page.entries.is_empty() && page.resume.is_none())
     };
     with_properties(response, &[(HAS_ACL, has_acl), (HAS_ANNOTATIONS, has_annotations)])

@@ -13,12 +13,11 @@ use crate::http::{clock, headers};
 use crate::object::lock::{Bypass, LEGAL_HOLD, Lock, LockChange, MODE, Mode, RETAIN_UNTIL, Retention};
 use crate::object::{Metadata, ObjectInfo, ObjectKey, Timestamp};
 use crate::routing::headers::BYPASS_GOVERNANCE;
-use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::ObjectStore;
 use crate::store::versions::no_object_lock;
+use crate::store::{HeadObject, ObjectAddress};
 
 const RETENTION: Schema = group(
     "Retention",
@@ -52,7 +51,11 @@ async fn read_lock(server: &ServerState, request: &S3Request) -> Result<Lock, S3
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
     require_object_lock(&authorizer)?;
-    let result = authorizer.address(&key).head(&server.store).await;
+    let result = server
+        .store
+        .head_object(HeadObject::new(authorizer.address(&key)))
+        .await
+        .result;
     Ok(Lock::from_metadata(
         &result
             .map_err(|error| authorizer.subresource_error(error, &key))?
@@ -83,10 +86,7 @@ pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<
         *granted = bypass(server, &request, &authorizer, authorizer.address(&key)).await?;
     }
     let origin = request.origin()?;
-    let change_result =
-        server
-            .store
-            .change_lock(&origin, &authorizer.bucket, &key, authorizer.version.as_ref(), change);
+    let change_result = server.store.change_lock(&origin, authorizer.address(&key), change);
     change_result
         .await
         .map_err(|error| authorizer.subresource_error(error, &key))?;
@@ -245,7 +245,7 @@ pub(super) async fn bypass(
     server: &ServerState,
     request: &S3Request,
     authorizer: &Authorizer<'_>,
-    object: Address<'_>,
+    object: ObjectAddress<'_>,
 ) -> Result<Bypass, S3Error> {
     let is_requested =
         headers::text(&request.headers, BYPASS_GOVERNANCE)?.is_some_and(|value| value.eq_ignore_ascii_case("true"));

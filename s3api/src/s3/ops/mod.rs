@@ -58,7 +58,7 @@ pub(crate) fn run(
         Ok(()) if matches!(operation.method, "GET" | "HEAD") => start(server, operation, request),
         Ok(()) => {
             let details = request.body.raw_body.details.clone();
-            Box::pin(consistency::with_token(start(server, operation, request), details))
+            Box::pin(consistency::run_write(start(server, operation, request), details))
         }
         Err(error) => Box::pin(ready(Err(error))),
     };

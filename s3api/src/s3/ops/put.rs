@@ -11,9 +11,10 @@ use crate::bucket::Action;
 use crate::http::error::S3Error;
 use crate::http::headers;
 use crate::http::response::S3Response;
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
-use crate::store::{ObjectStore, PutObject};
+use crate::store::{PutObject, Written};
 
 pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
@@ -22,6 +23,7 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     let mut put = PutObject {
         metadata: metadata::parse(&request.headers)?,
         condition: headers::write_condition(&request.headers)?,
+        is_form: request.context.operation.is_form(),
     };
     acl::record_owner(&request, &bucket, &mut put.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut put.metadata).await?;
@@ -29,11 +31,9 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata).await?;
     let body = request.body.into_sized_body(&request.headers).await?;
     let body = body.with_content_address(hash).encrypted(encryption.as_ref());
-    let info = match request.context.operation.is_form() {
-        true => server.store.post_object(&origin, &bucket, &key, put, body).await?,
-        false => server.store.put_object(&origin, &bucket, &key, put, body).await?,
-    };
+    let Written { info, token } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
+    let response = with_token(response, token);
     let response = match is_imported {
         true => import::with_time(response, &info),
         false => response,

@@ -29,9 +29,8 @@ use crate::s3::ops::compatibility;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::Settings;
-use crate::store::erased::AnyReader;
+use crate::store::GetObject;
 use crate::store::multipart::PART_NUMBER_MAX;
-use crate::store::{ObjectReader, ObjectStore};
 
 /// The query parameters that override response headers.
 const OVERRIDES: [(&str, &str); 6] = [
@@ -55,17 +54,11 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(false)?);
     let result = async {
         let lookup = pin!(async {
-            match &read_with_mode {
-                None => authorizer.address(&key).get(&server.store).await,
-                Some(read_with_mode) => read_with_mode.record(
-                    server
-                        .store
-                        .get_object_with(&authorizer.bucket, &key, read_with_mode.guarantee)
-                        .await,
-                ),
-            }
+            let mode = read_with_mode.as_ref();
+            let get = GetObject::new(authorizer.address(&key)).with_guarantee(ReadWithMode::guarantee_of(mode));
+            ReadWithMode::record(mode, server.store.get_object(get).await)
         });
-        let mut reader = authorizer.read(&key, lookup, AnyReader::info).await?;
+        let mut reader = authorizer.read(&key, lookup, |reader| reader.info()).await?;
         encryption::unlock(server, request, "", &mut reader).await?;
         let (response, extent) = response_headers(server, request, reader.info())?;
         let mut response = with_bucket_headers(response, &authorizer, &key, reader.info());

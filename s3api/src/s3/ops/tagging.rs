@@ -16,10 +16,11 @@ use crate::http::xml::{self, Schema, Writer};
 use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::operation::{Operation, Scope};
 use crate::s3::authorizer::Authorizer;
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
+use crate::store::{HeadObject, Written};
 use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, TAG, Tag, Tags};
 
 const DIRECTIVE: &str = "x-amz-tagging-directive";
@@ -98,10 +99,11 @@ async fn handle_object(
     let key = request.object_key()?;
     let object_error = |error| authorizer.subresource_error(error, &key);
     if operation.method == "GET" {
-        let info = authorizer
-            .address(&key)
-            .head(&server.store)
+        let info = server
+            .store
+            .head_object(HeadObject::new(authorizer.address(&key)))
             .await
+            .result
             .map_err(object_error)?;
         return Ok(with_version(
             S3Response::xml(document(&Tags::from_metadata(&info.metadata))),
@@ -115,11 +117,12 @@ async fn handle_object(
         authorizer.authorize(server, required_grant(operation)).await?;
     }
     let change = InternalMetadataChange::from([(HEADER.to_owned(), to_metadata_entry(&tags).remove(HEADER))]);
-    let result = authorizer
-        .address(&key)
-        .change_internal_metadata(&server.store, &origin, change)
+    let result = server
+        .store
+        .change_internal_metadata(&origin, authorizer.address(&key), change)
         .await;
-    Ok(with_version(S3Response::empty(status), &result.map_err(object_error)?))
+    let Written { info, token } = result.map_err(object_error)?;
+    Ok(with_version(with_token(S3Response::empty(status), token), &info))
 }
 
 async fn handle_bucket(

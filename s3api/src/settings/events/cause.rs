@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::task_context;
-
 /// The request that caused a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -16,9 +14,4 @@ pub struct Cause {
     pub address: String,
     /// The `x-amz-request-id` of the response.
     pub request_id: String,
-}
-
-/// The request that the current task is serving, if any.
-pub fn cause() -> Option<Cause> {
-    task_context::with(|context| context.cause.clone()).flatten()
 }

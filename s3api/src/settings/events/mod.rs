@@ -8,7 +8,7 @@ mod document;
 mod filter;
 mod message;
 
-pub use cause::{Cause, cause};
+pub use cause::Cause;
 pub(crate) use document::accept;
 pub use message::ObjectMetadata;
 pub(crate) use message::capitalized;

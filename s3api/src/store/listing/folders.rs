@@ -39,9 +39,9 @@ impl ListingBuilder<ListedObject> {
     }
 
     /// Runs the next scans concurrently, and adds their pages. Returns whether that has saved any round trips.
-    pub(super) async fn scan_ahead<S: ObjectStore>(
+    pub(super) async fn scan_ahead(
         &mut self,
-        store: &S,
+        store: &dyn ObjectStore,
         bucket: &BucketInfo,
     ) -> Result<bool, StoreError> {
         let scans = self.rehearse(store, bucket).await;
@@ -61,7 +61,7 @@ impl ListingBuilder<ListedObject> {
     }
 
     /// The scans that probably come next.
-    async fn rehearse<S: ObjectStore>(&self, store: &S, bucket: &BucketInfo) -> Vec<Scan> {
+    async fn rehearse(&self, store: &dyn ObjectStore, bucket: &BucketInfo) -> Vec<Scan> {
         let mut rehearsal = ListingBuilder {
             query: self.query.clone(),
             entries: Vec::new(),

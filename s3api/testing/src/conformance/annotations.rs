@@ -3,18 +3,19 @@
 //! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use trellis_s3api::body::Body;
-use trellis_s3api::encryption::{DEFAULT_KEY, Method, Seal};
+use trellis_s3api::encryption::{DEFAULT_KEY, Method, Scheme, Seal};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo};
 use trellis_s3api::store::annotations::{
     AnnotationDirective, AnnotationName, AnnotationScan, PutAnnotation, TEXT_MAX_BYTES, unlock,
 };
-use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{CopyObject, ObjectAddress, PutObject};
 
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite
         .case("annotations change without their object", writes_and_deletes)
         .await;
@@ -30,7 +31,7 @@ fn name(name: &str) -> AnnotationName {
     AnnotationName::parse(name).expect("the suite uses valid names")
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     async fn annotate(
         &self,
         object_key: &str,
@@ -55,13 +56,21 @@ impl<S: ObjectStore> Fixture<'_, S> {
         let body = Body::from_bytes(bytes.into());
         let (store, origin) = (self.store, &self.origin);
         store
-            .put_annotation(origin, &self.bucket, &key(object_key), put, body)
+            .put_annotation(
+                origin,
+                ObjectAddress::current(&self.bucket, &key(object_key)),
+                put,
+                body,
+                Bypass::None,
+            )
             .await
     }
 
     async fn annotation(&self, object_key: &str, annotation_name: &str) -> Result<Vec<u8>, StoreError> {
         let (store, name) = (self.store, name(annotation_name));
-        let mut text = store.get_annotation(&self.bucket, &key(object_key), &name).await?;
+        let mut text = store
+            .get_annotation(ObjectAddress::current(&self.bucket, &key(object_key)), &name)
+            .await?;
         unlock(store, &mut text).await?;
         let size = text.info().size;
         read(text, 0..size).await
@@ -75,7 +84,13 @@ impl<S: ObjectStore> Fixture<'_, S> {
     ) -> Result<(), StoreError> {
         let (store, origin) = (self.store, &self.origin);
         store
-            .delete_annotation(origin, &self.bucket, &key(object_key), &name(annotation_name), object)
+            .delete_annotation(
+                origin,
+                ObjectAddress::current(&self.bucket, &key(object_key)),
+                &name(annotation_name),
+                object,
+                Bypass::None,
+            )
             .await
     }
 
@@ -87,7 +102,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
             let scan = AnnotationScan { prefix, after, limit };
             let page = self
                 .store
-                .list_annotations(&self.bucket, &key(object_key), scan)
+                .list_annotations(ObjectAddress::current(&self.bucket, &key(object_key)), scan)
                 .await?;
             names.extend(page.entries.iter().map(|annotation| annotation.name.to_string()));
             after = page.resume;
@@ -98,7 +113,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 
     async fn copy_annotated(&self, metadata: Metadata, annotations: AnnotationDirective) -> CaseResult {
-        let source = check_ok("open", self.store.get_object(&self.bucket, &key("a")).await)?;
+        let source = check_ok("open", self.reader("a").await)?;
         let copy = CopyObject {
             metadata,
             condition: WriteCondition::none(),
@@ -112,7 +127,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 }
 
-async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn writes_and_deletes(fixture: Fixture<'_>) -> CaseResult {
     let object = check_ok("write", fixture.put("a", "hello").await)?;
     let size = usize::try_from(TEXT_MAX_BYTES).unwrap_or(usize::MAX);
     for bytes in [pattern(3, 1), pattern(size, 2), pattern(70_000, 3)] {
@@ -124,7 +139,7 @@ async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
             &bytes,
         )?;
     }
-    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    let head = check_ok("head", fixture.head("a").await)?;
     check_eq("the object", &head, &object)?;
     let mismatching = WriteCondition::replace(Etag::parse("other"));
     let failed = &StoreError::PreconditionFailed;
@@ -170,7 +185,7 @@ async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
     )
 }
 
-async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn listing(fixture: Fixture<'_>) -> CaseResult {
     let names = ["a", "a-", "a.b", "b", "ä"];
     for key in ["key", "key2", "ke"] {
         check_ok("write", fixture.put(key, "x").await)?;
@@ -205,7 +220,7 @@ async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn removed_with_object<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn removed_with_object(fixture: Fixture<'_>) -> CaseResult {
     check_ok("write", fixture.put("a", "x").await)?;
     check_ok("annotate", fixture.annotate("a", "text", "old").await)?;
     check_ok("write again", fixture.put("a", "x").await)?;
@@ -229,7 +244,7 @@ async fn removed_with_object<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseRes
     )
 }
 
-async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn copies(fixture: Fixture<'_>) -> CaseResult {
     check_ok("write", fixture.put("a", pattern(100_000, 1)).await)?;
     let long = pattern(80_000, 4);
     check_ok("annotate", fixture.annotate("a", "long", long.clone()).await)?;
@@ -261,25 +276,28 @@ async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn encrypted<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn encrypted(fixture: Fixture<'_>) -> CaseResult {
     let store = fixture.store;
     let cluster_key = check_ok("the default key", store.cluster_key(DEFAULT_KEY, None).await)?;
     let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
     let mut put = PutObject::default();
-    let (seal, body_key) = Seal::new(store, Method::Cluster, &wrapping_key);
+    let (seal, body_key) = Seal::new(store, Scheme::Ctr, Method::Cluster, &wrapping_key);
     put.metadata.beside = seal.to_internal_metadata();
     let body = Body::from_bytes("hello").encrypted(Some(&body_key));
     check_ok(
         "write",
         store
             .put_object(&fixture.origin, &fixture.bucket, &key("a"), put, body)
-            .await,
+            .await
+            .map(|written| written.info),
     )?;
     let text = pattern(1000, 5);
     check_ok("annotate", fixture.annotate("a", "text", text.clone()).await)?;
     let stored = check_ok(
         "open",
-        store.get_annotation(&fixture.bucket, &key("a"), &name("text")).await,
+        store
+            .get_annotation(ObjectAddress::current(&fixture.bucket, &key("a")), &name("text"))
+            .await,
     )?;
     let stored = check_ok("read without the key", read(stored, 0..1000).await)?;
     check_eq("stored as plaintext", stored == text, false)?;

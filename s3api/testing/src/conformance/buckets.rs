@@ -2,11 +2,11 @@
 
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::{Setting, SettingsChange};
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::scan::BucketScan;
 
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("buckets are found", lookup_and_deletion).await;
     suite.case("bucket names are unique", duplicate_creation).await;
     suite.case("nonempty buckets are not deleted", nonempty_deletion).await;
@@ -14,14 +14,17 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("settings of buckets", settings).await;
 }
 
-async fn lookup_and_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn lookup_and_deletion(fixture: Fixture<'_>) -> CaseResult {
     let bucket_info = check_ok("look the bucket up", fixture.store.bucket(&fixture.bucket.name).await)?;
     check_eq("the bucket", &bucket_info, &fixture.bucket)?;
     check_eq("its owner", &bucket_info.owner, &fixture.origin.caller)?;
-    let listed = check_ok(
-        "list the buckets",
-        fixture.store.list_buckets(&fixture.origin.caller).await,
-    )?;
+    let scan = BucketScan {
+        prefix: String::new(),
+        after: None,
+        limit: 1000,
+    };
+    let page = fixture.store.list_buckets(&fixture.origin.caller, &scan).await;
+    let listed = check_ok("list the buckets", page)?.buckets;
     check_eq(
         "it is listed",
         listed.iter().filter(|bucket| bucket.id == bucket_info.id).count(),
@@ -47,12 +50,15 @@ async fn lookup_and_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseRes
     check_err("delete it again", deleted, &StoreError::NoSuchBucket)
 }
 
-async fn duplicate_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let recreated = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
+async fn duplicate_creation(fixture: Fixture<'_>) -> CaseResult {
+    let recreated = fixture
+        .store
+        .create_bucket(&fixture.origin, &fixture.bucket.name, None)
+        .await;
     check_err("create it again", recreated, &StoreError::BucketAlreadyOwnedByYou)
 }
 
-async fn nonempty_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn nonempty_deletion(fixture: Fixture<'_>) -> CaseResult {
     check_ok("write an object", fixture.put("a", "a").await)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
     check_err("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
@@ -63,7 +69,7 @@ async fn nonempty_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     )
 }
 
-async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn settings(fixture: Fixture<'_>) -> CaseResult {
     let change = async |change: &[(Setting, Option<&str>)]| {
         let change = change.iter().map(|(setting, text)| (*setting, text.map(str::to_owned)));
         let change: SettingsChange = change.collect();
@@ -94,7 +100,7 @@ async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_eq("no settings", change(&[(Setting::Cors, None)]).await?.is_empty(), true)
 }
 
-async fn recreation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn recreation(fixture: Fixture<'_>) -> CaseResult {
     check_ok("write an object", fixture.put("a", "a").await)?;
     check_ok("delete the object", fixture.delete("a").await)?;
     check_ok(
@@ -103,7 +109,10 @@ async fn recreation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )?;
     let recreated = check_ok(
         "create it again",
-        fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await,
+        fixture
+            .store
+            .create_bucket(&fixture.origin, &fixture.bucket.name, None)
+            .await,
     )?;
     let fixture = Fixture {
         bucket: recreated,

@@ -4,13 +4,12 @@ use futures_util::future::join_all;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, ObjectInfo};
-use trellis_s3api::store::{ObjectReader, ObjectStore};
 
-use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 
 const RACERS: usize = 8;
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("creation happens once", create).await;
     suite.case("conditional replacement", replace).await;
     suite.case("conditional deletion", delete).await;
@@ -18,7 +17,7 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("no increment is lost", concurrent_increments).await;
 }
 
-async fn create<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn create(fixture: Fixture<'_>) -> CaseResult {
     check_ok("create", fixture.put_if("a", "1", WriteCondition::create()).await)?;
     let repeated = fixture.put_if("a", "2", WriteCondition::create()).await;
     check_err("create again", repeated, &StoreError::PreconditionFailed)?;
@@ -28,7 +27,7 @@ async fn create<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         "create after deleting",
         fixture.put_if("a", "3", WriteCondition::create()).await,
     )?;
-    let etag = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?.etag;
+    let etag = check_ok("head", fixture.head("a").await)?.etag;
     let unless = |etag| WriteCondition {
         if_match: None,
         if_none_match: Some(EtagSet::Of(vec![etag])),
@@ -46,7 +45,7 @@ async fn create<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     .map(|_| ())
 }
 
-async fn replace<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn replace(fixture: Fixture<'_>) -> CaseResult {
     let any = WriteCondition {
         if_match: Some(EtagSet::Any),
         if_none_match: None,
@@ -71,7 +70,7 @@ async fn replace<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)
 }
 
-async fn delete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn delete(fixture: Fixture<'_>) -> CaseResult {
     let delete = |condition| fixture.delete_if("a", condition);
     let any = WriteCondition {
         if_match: Some(EtagSet::Any),
@@ -104,7 +103,7 @@ async fn delete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_ok("delete with *", delete(any).await)
 }
 
-async fn concurrent_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn concurrent_creation(fixture: Fixture<'_>) -> CaseResult {
     let create = |racer: usize| fixture.put_if("a", format!("racer {racer}"), WriteCondition::create());
     let results = join_all((0..RACERS).map(create)).await;
     let winners = results.iter().filter(|result| result.is_ok()).count();
@@ -135,7 +134,7 @@ fn is_unknown(result: &Result<ObjectInfo, StoreError>) -> bool {
     )
 }
 
-async fn concurrent_increments<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn concurrent_increments(fixture: Fixture<'_>) -> CaseResult {
     const ROUNDS: usize = 5;
     check_ok("write", fixture.put("a", "0").await)?;
     let increments = join_all((0..RACERS).map(|_| async {
@@ -153,8 +152,8 @@ async fn concurrent_increments<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseR
 }
 
 /// Attempts one compare-and-swap increment. Returns `false` if it lost a race or its outcome is unknown.
-async fn increment<S: ObjectStore>(fixture: &Fixture<'_, S>) -> Result<bool, String> {
-    let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+async fn increment(fixture: &Fixture<'_>) -> Result<bool, String> {
+    let reader = check_ok("open", fixture.reader("a").await)?;
     let (etag, size) = (reader.info().etag.clone(), reader.info().size);
     let bytes = check_ok("read", super::read(reader, 0..size).await)?;
     let number: usize = check_ok("parse", String::from_utf8_lossy(&bytes).parse())?;

@@ -3,14 +3,14 @@
 use futures_util::future::join;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::NewUpload;
 use trellis_s3api::store::multipart::PartInfo;
 use trellis_s3api::store::scan::UploadId;
-use trellis_s3api::store::{NewUpload, ObjectStore};
 
 use super::multipart::completion_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite
         .case("uploads are deleted with their bucket", deletion_discards_uploads)
         .await;
@@ -22,13 +22,13 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
         .await;
 }
 
-async fn upload_one_part<S: ObjectStore>(fixture: &Fixture<'_, S>) -> Result<(UploadId, PartInfo), String> {
+async fn upload_one_part(fixture: &Fixture<'_>) -> Result<(UploadId, PartInfo), String> {
     let upload = check_ok("initiate an upload", fixture.initiate("a", NewUpload::default()).await)?;
     let part = fixture.part("a", &upload, 1, b"part".to_vec()).await;
     Ok((upload, check_ok("store a part", part)?))
 }
 
-async fn deletion_discards_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn deletion_discards_uploads(fixture: Fixture<'_>) -> CaseResult {
     let (upload, part) = upload_one_part(&fixture).await?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
     check_ok("delete the bucket", deleted)?;
@@ -36,7 +36,10 @@ async fn deletion_discards_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> C
     check_err("complete the upload", completed.await, &StoreError::NoSuchBucket)?;
     let second_part = fixture.part("a", &upload, 2, b"more".to_vec()).await;
     check_err("store another part", second_part, &StoreError::NoSuchBucket)?;
-    let recreated = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
+    let recreated = fixture
+        .store
+        .create_bucket(&fixture.origin, &fixture.bucket.name, None)
+        .await;
     let fixture = Fixture {
         bucket: check_ok("create the bucket again", recreated)?,
         ..fixture
@@ -48,7 +51,7 @@ async fn deletion_discards_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> C
     fixture.clear().await
 }
 
-async fn failed_deletion_keeps_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn failed_deletion_keeps_uploads(fixture: Fixture<'_>) -> CaseResult {
     let (upload, part) = upload_one_part(&fixture).await?;
     check_ok("write an object", fixture.put("b", "b").await)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
@@ -63,7 +66,7 @@ async fn failed_deletion_keeps_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) 
 }
 
 /// Runs the completion and the deletion concurrently, retrying transient errors. Exactly one must succeed.
-async fn completion_races_with_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn completion_races_with_deletion(fixture: Fixture<'_>) -> CaseResult {
     let (upload, part) = upload_one_part(&fixture).await?;
     let complete = with_retries(async || {
         let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());

@@ -10,7 +10,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
 use trellis_s3api::store::annotations::AnnotationDirective;
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{CopyObject, NewUpload, PutObject, Reader};
 
 use super::multipart::completion_of;
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_ok, key, pattern, read};
@@ -18,26 +18,26 @@ use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_ok, key, pa
 /// Object sizes that cover inline storage and several blocks.
 const SIZES: [usize; 3] = [0, 100, (2 << 20) + 17];
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("encrypted objects are stored unreadable", objects).await;
     suite.case("encrypted parts are stored unreadable", parts).await;
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     async fn seal(&self, metadata: &mut Metadata) -> Result<BodyKey, String> {
         let cluster_key = check_ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
         let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
-        let (seal, key) = Seal::with_scheme(self.store, self.store.scheme().await, Method::Cluster, &wrapping_key);
+        let (seal, key) = Seal::new(self.store, self.store.scheme(), Method::Cluster, &wrapping_key);
         metadata.beside = seal.to_internal_metadata();
         Ok(key)
     }
 
     /// Opens an object and, if it is encrypted, unlocks it with the key from its metadata.
-    async fn open(&self, name: &str) -> Result<S::Reader, String> {
-        let mut reader = check_ok("open", self.store.get_object(&self.bucket, &key(name)).await)?;
+    async fn open(&self, name: &str) -> Result<Reader, String> {
+        let mut reader = check_ok("open", self.reader(name).await)?;
         if let Some(seal) = check_ok("its encryption", Seal::from_metadata(&reader.info().metadata))? {
             let body_key = check_ok("its key", seal.open(self.store, None).await)?;
-            check_ok("unlock", reader.try_unlock(body_key))?;
+            check_ok("unlock", reader.unlock(body_key))?;
         }
         Ok(reader)
     }
@@ -49,7 +49,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     async fn copy(
         &self,
-        source: S::Reader,
+        source: Reader,
         metadata: Metadata,
         body_key: Option<BodyKey>,
     ) -> Result<ObjectInfo, StoreError> {
@@ -64,6 +64,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
         store
             .copy_object(origin, source, &self.bucket, &key("copy"), copy)
             .await
+            .map(|written| written.info)
     }
 
     /// Checks that the object `name` is stored encrypted, and that reads and copies return the plaintext `bytes`.
@@ -98,7 +99,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 }
 
-async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn objects(fixture: Fixture<'_>) -> CaseResult {
     for size in SIZES {
         let bytes = pattern(size, 5);
         let plain = check_ok("write unencrypted", fixture.put("plain", bytes.clone()).await)?;
@@ -108,7 +109,10 @@ async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         let (store, origin) = (fixture.store, &fixture.origin);
         let written = check_ok(
             "write",
-            store.put_object(origin, &fixture.bucket, &key("a"), put, body).await,
+            store
+                .put_object(origin, &fixture.bucket, &key("a"), put, body)
+                .await
+                .map(|written| written.info),
         )?;
         check_eq("size", written.size, plain.size)?;
         check_eq("ETag of the plaintext", written.etag, plain.etag)?;
@@ -119,7 +123,7 @@ async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     Ok(())
 }
 
-async fn parts<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn parts(fixture: Fixture<'_>) -> CaseResult {
     let mut new_upload = NewUpload::default();
     fixture.seal(&mut new_upload.metadata).await?;
     let upload = check_ok("initiate", fixture.initiate("a", new_upload).await)?;

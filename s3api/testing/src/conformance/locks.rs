@@ -9,8 +9,7 @@ use trellis_s3api::object::{Metadata, Timestamp};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
 use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
-use trellis_s3api::store::versions::ObjectVersion;
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, PutObject};
 
 use super::version_helpers::id_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
@@ -21,7 +20,7 @@ const FUTURE_MS: u64 = 8_000_000_000_000;
 const PAST_MS: u64 = 1;
 const LOCKED: &StoreError = &StoreError::ObjectLocked;
 
-pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(super) async fn run(suite: &mut Suite<'_>) {
     suite.case("locks settings", settings).await;
     suite.case("locks governance", governance).await;
     suite.case("locks legal hold", legal_hold).await;
@@ -53,7 +52,7 @@ fn metadata_with(lock: Lock) -> Metadata {
     metadata
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     async fn enable_lock(&self, default_retention: Option<DefaultRetention>) -> CaseResult {
         self.set_versioning(Versioning::Enabled).await?;
         let document = ObjectLock { default_retention }.document();
@@ -71,14 +70,25 @@ impl<S: ObjectStore> Fixture<'_, S> {
         let (key, body) = (key("key"), Body::from_bytes("text"));
         id_of(&check_ok(
             "put",
-            self.store.put_object(&self.origin, &self.bucket, &key, put, body).await,
+            self.store
+                .put_object(&self.origin, &self.bucket, &key, put, body)
+                .await
+                .map(|written| written.info),
         )?)
     }
 
     async fn change_lock(&self, version: Option<&VersionId>, change: LockChange) -> Result<Lock, StoreError> {
         let changed = self
             .store
-            .change_lock(&self.origin, &self.bucket, &key("key"), version, change)
+            .change_lock(
+                &self.origin,
+                ObjectAddress {
+                    bucket: &self.bucket,
+                    key: &key("key"),
+                    version,
+                },
+                change,
+            )
             .await;
         Ok(Lock::from_metadata(&changed?.metadata))
     }
@@ -90,7 +100,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 }
 
-async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn settings(fixture: Fixture<'_>) -> CaseResult {
     let invalid = |step: &str, result| match result {
         Err(StoreError::InvalidBucketState(_)) => Ok(()),
         other => Err(format!("{step}: expected InvalidBucketState, got {other:?}")),
@@ -109,37 +119,50 @@ async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 }
 
 /// A locked version can get new annotations, but its existing ones cannot be changed.
-async fn annotations<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn annotations(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let version = &fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
     let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
     let (object, name) = (
-        ObjectVersion { key, version },
+        ObjectAddress::by_id(bucket, key, version),
         &check_ok("name", AnnotationName::parse("note"))?,
     );
     let request = || PutAnnotation {
         name: name.clone(),
         object: WriteCondition::none(),
     };
-    let put = |text: &'static str, bypass| {
-        store.put_version_annotation_with(origin, bucket, object, request(), Body::from_bytes(text), bypass)
-    };
-    let delete =
-        |bypass| store.delete_version_annotation_with(origin, bucket, object, name, WriteCondition::none(), bypass);
+    let put =
+        |text: &'static str, bypass| store.put_annotation(origin, object, request(), Body::from_bytes(text), bypass);
+    let delete = |bypass| store.delete_annotation(origin, object, name, WriteCondition::none(), bypass);
 
     check_ok("delete a missing annotation", delete(Bypass::None).await)?;
     check_ok("add", put("one", Bypass::None).await)?;
     check_err("replace", put("two", Bypass::None).await, LOCKED)?;
     check_err("delete", delete(Bypass::None).await, LOCKED)?;
-    let replaced = store.put_annotation(origin, bucket, key, request(), Body::from_bytes("two"));
+    let replaced = store.put_annotation(
+        origin,
+        ObjectAddress::current(bucket, key),
+        request(),
+        Body::from_bytes("two"),
+        Bypass::None,
+    );
     check_err("replace without a version ID", replaced.await, LOCKED)?;
-    let deleted = store.delete_annotation(origin, bucket, key, name, WriteCondition::none());
+    let deleted = store.delete_annotation(
+        origin,
+        ObjectAddress::current(bucket, key),
+        name,
+        WriteCondition::none(),
+        Bypass::None,
+    );
     check_err("delete without a version ID", deleted.await, LOCKED)?;
 
     check_ok("hold", fixture.change_lock(None, LockChange::LegalHold(true)).await)?;
     check_err("replace under a hold", put("two", Bypass::Governance).await, LOCKED)?;
     check_err("delete under a hold", delete(Bypass::Governance).await, LOCKED)?;
-    let text = check_ok("get", store.get_annotation(bucket, key, name).await)?;
+    let text = check_ok(
+        "get",
+        store.get_annotation(ObjectAddress::current(bucket, key), name).await,
+    )?;
     check_eq(
         "annotation after rejected changes",
         read(text, 0..3).await,
@@ -155,7 +178,7 @@ async fn annotations<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_ok("delete after the retention", delete(Bypass::None).await)
 }
 
-async fn governance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn governance(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let id = fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
     let marker = fixture.create_marker("key").await?;
@@ -190,7 +213,7 @@ async fn governance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn compliance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn compliance(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let expired = fixture.put_locked(retained(Mode::Compliance, PAST_MS)).await?;
     check_ok(
@@ -215,7 +238,7 @@ async fn compliance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_eq("extend", change(longer.retention).await, Ok(longer))
 }
 
-async fn legal_hold<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn legal_hold(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let legal_hold_lock = Lock {
         retention: None,
@@ -249,7 +272,7 @@ async fn legal_hold<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     Ok(())
 }
 
-async fn default_retention<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn default_retention(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let earlier = fixture.put_locked(Lock::default()).await?;
     let default = DefaultRetention {
@@ -265,13 +288,11 @@ async fn default_retention<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     let explicit = retained(Mode::Governance, FUTURE_MS);
     let version = &fixture.put_locked(explicit).await?;
     check_eq("explicit retention", fixture.lock_of(version).await?, explicit)?;
-    let object = ObjectVersion {
-        key: &key("key"),
-        version,
-    };
+    let name = key("key");
+    let object = ObjectAddress::by_id(&fixture.bucket, &name, version);
     let restore = fixture
         .store
-        .restore_version(&fixture.origin, &fixture.bucket, object, WriteCondition::none());
+        .restore_version(&fixture.origin, object, WriteCondition::none());
     let written = [
         check_ok("restore", restore.await)?,
         check_ok("put", fixture.put("key", "text").await)?,

@@ -28,7 +28,8 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
 use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{GetObject, HeadObject, ObjectStore, Origin, PutObject, Reader};
 
 /// A guarantee that a store violated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,8 +41,8 @@ pub struct Violation {
     pub what: String,
 }
 
-/// Runs the cases that apply to every store, with the access key `caller`, and returns the violations.
-pub async fn run_all<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Violation> {
+/// Runs the cases without versioning, with the access key `caller`, and returns the violations.
+pub async fn run_all(store: &dyn ObjectStore, caller: &AccessKey) -> Vec<Violation> {
     let mut suite = Suite {
         store,
         caller,
@@ -58,19 +59,15 @@ pub async fn run_all<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Viola
     suite.violations
 }
 
-/// Runs the cases for a store that implements versioning and Object Lock, and returns the violations.
+/// Runs the cases for versioning and Object Lock, and returns the violations.
 ///
 /// The bucket `conformance-locks-compliance` remains, because its version cannot be deleted.
-pub async fn run_versioning<S: ObjectStore>(store: &S, caller: &AccessKey) -> Vec<Violation> {
+pub async fn run_versioning(store: &dyn ObjectStore, caller: &AccessKey) -> Vec<Violation> {
     let mut suite = Suite {
         store,
         caller,
         violations: Vec::new(),
     };
-    suite.record(
-        "versions support",
-        check_eq("supports_versioning", store.supports_versioning(), true),
-    );
     versions::run(&mut suite).await;
     locks::run(&mut suite).await;
     suite.violations
@@ -79,26 +76,22 @@ pub async fn run_versioning<S: ObjectStore>(store: &S, caller: &AccessKey) -> Ve
 /// The result of a case. An error describes the step that failed.
 type CaseResult = Result<(), String>;
 
-struct Suite<'s, S> {
-    store: &'s S,
+struct Suite<'s> {
+    store: &'s dyn ObjectStore,
     caller: &'s AccessKey,
     violations: Vec<Violation>,
 }
 
 /// The store and the initially empty bucket on which one case runs.
-struct Fixture<'s, S> {
-    store: &'s S,
+struct Fixture<'s> {
+    store: &'s dyn ObjectStore,
     origin: Origin,
     bucket: BucketInfo,
 }
 
-impl<'s, S: ObjectStore> Suite<'s, S> {
+impl<'s> Suite<'s> {
     /// Runs one case in a new bucket, which is named after the case, and deletes the bucket afterwards.
-    async fn case<F: Future<Output = CaseResult>>(
-        &mut self,
-        case: &'static str,
-        run: impl FnOnce(Fixture<'s, S>) -> F,
-    ) {
+    async fn case<F: Future<Output = CaseResult>>(&mut self, case: &'static str, run: impl FnOnce(Fixture<'s>) -> F) {
         let result = match self.fixture(case).await {
             Ok(fixture) => {
                 let cleanup = Fixture {
@@ -120,14 +113,14 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
             .extend(result.err().map(|message| Violation { case, what: message }));
     }
 
-    async fn fixture(&self, case: &str) -> Result<Fixture<'s, S>, String> {
+    async fn fixture(&self, case: &str) -> Result<Fixture<'s>, String> {
         let name = BucketName::parse(&format!("conformance-{}", case.replace(' ', "-")));
         let name = name.map_err(|error| format!("{case}: {error}"))?;
-        let origin = Origin {
-            caller: self.caller.clone(),
-            invocation: None,
-        };
-        let bucket = check_ok("create the bucket", self.store.create_bucket(&origin, &name).await)?;
+        let origin = Origin::new(self.caller.clone());
+        let bucket = check_ok(
+            "create the bucket",
+            self.store.create_bucket(&origin, &name, None).await,
+        )?;
         Ok(Fixture {
             store: self.store,
             origin,
@@ -136,7 +129,7 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
     }
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     async fn put(&self, name: &str, bytes: impl Into<Bytes>) -> Result<ObjectInfo, StoreError> {
         self.put_if(name, bytes, WriteCondition::none()).await
     }
@@ -154,10 +147,23 @@ impl<S: ObjectStore> Fixture<'_, S> {
         self.store
             .put_object(&self.origin, &self.bucket, &key(name), put, Body::from_bytes(bytes))
             .await
+            .map(|written| written.info)
+    }
+
+    async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
+        let key = key(name);
+        let head = HeadObject::current(&self.bucket, &key);
+        self.store.head_object(head).await.result
+    }
+
+    async fn reader(&self, name: &str) -> Result<Reader, StoreError> {
+        let key = key(name);
+        let get = GetObject::current(&self.bucket, &key);
+        self.store.get_object(get).await.result
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
-        let reader = self.store.get_object(&self.bucket, &key(name)).await?;
+        let reader = self.reader(name).await?;
         let size = reader.info().size;
         read(reader, 0..size).await
     }
@@ -168,8 +174,9 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     async fn delete_if(&self, name: &str, condition: WriteCondition) -> Result<(), StoreError> {
         self.store
-            .delete_object(&self.origin, &self.bucket, &key(name), condition)
+            .delete_object(&self.origin, &self.bucket, &key(name), DeleteObject::current(condition))
             .await
+            .map(drop)
     }
 
     /// All keys that start with `prefix`, listed by scans of `limit` entries.
@@ -231,7 +238,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 }
 
-async fn read(reader: impl ObjectReader, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
+async fn read(reader: Reader, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
     let mut stream = reader.read(range);
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await {

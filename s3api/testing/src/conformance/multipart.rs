@@ -9,11 +9,11 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, PART_MIN_BYTES};
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
-use trellis_s3api::store::{NewUpload, ObjectStore, PartPage, PartTarget, Rest};
+use trellis_s3api::store::{CompleteUpload, NewUpload, PartPage, PartTarget, Rest};
 
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern};
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("completion assembles the parts", complete).await;
     suite
         .case("invalid completions are rejected", invalid_completions)
@@ -46,7 +46,7 @@ pub(crate) fn completion_of(parts: &[&PartInfo]) -> Completion {
     }
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     pub(crate) async fn initiate(&self, name: &str, new_upload: NewUpload) -> Result<UploadId, StoreError> {
         self.store
             .create_upload(&self.origin, &self.bucket, &key(name), new_upload)
@@ -78,8 +78,14 @@ impl<S: ObjectStore> Fixture<'_, S> {
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         self.store
-            .complete_upload(&self.origin, &self.bucket, &key(name), upload, completion, condition)
+            .complete_upload(
+                &self.origin,
+                &self.bucket,
+                &key(name),
+                CompleteUpload::new(upload, completion, condition),
+            )
             .await
+            .map(|written| written.info)
     }
 
     async fn abort(&self, name: &str, upload: &UploadId) -> Result<(), StoreError> {
@@ -90,7 +96,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     async fn parts(&self, name: &str, upload: &UploadId, after: u16, limit: usize) -> Result<PartPage, StoreError> {
         self.store
-            .list_parts(&self.bucket, &key(name), upload, after, limit)
+            .list_parts(&self.bucket, &key(name), upload, after, limit, None)
             .await
     }
 
@@ -109,7 +115,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 }
 
-async fn complete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn complete(fixture: Fixture<'_>) -> CaseResult {
     let metadata = Metadata {
         content_type: Some("text/x-parts".to_owned()),
         ..Metadata::default()
@@ -150,11 +156,11 @@ async fn complete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let sizes: Vec<(u16, u64)> = written.parts.iter().map(|part| (part.number, part.size)).collect();
     check_eq("parts", sizes, vec![(2, PART_MIN_BYTES + 2), (30, 4)])?;
     check_eq("uploads", check_ok("list", fixture.uploads("").await)?, Vec::new())?;
-    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    let head = check_ok("head", fixture.head("a").await)?;
     check_eq("head and completion agree", head, written)
 }
 
-async fn invalid_completions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn invalid_completions(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let small = check_ok(
         "store a small part",
@@ -196,7 +202,7 @@ async fn invalid_completions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseRes
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"last".to_vec())
 }
 
-async fn replaced_parts<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn replaced_parts(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let mut versions = Vec::new();
     for bytes in ["first", "second", "third"] {
@@ -221,7 +227,7 @@ async fn replaced_parts<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"third".to_vec())
 }
 
-async fn retried_completion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn retried_completion(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let part = check_ok("store a part", fixture.part("a", &upload, 1, b"part".to_vec()).await)?;
     let attempt = || fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
@@ -236,7 +242,7 @@ async fn retried_completion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"newer".to_vec())
 }
 
-async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn conditions(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let part = check_ok("store a part", fixture.part("a", &upload, 1, b"part".to_vec()).await)?;
     let old = check_ok("write", fixture.put("a", "old").await)?;
@@ -251,7 +257,7 @@ async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"part".to_vec())
 }
 
-async fn abort<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn abort(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let part = check_ok("store a part", fixture.part("a", &upload, 1, part_bytes(1)).await)?;
     let abort = || fixture.abort("a", &upload);
@@ -267,7 +273,7 @@ async fn abort<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)
 }
 
-async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn listing(fixture: Fixture<'_>) -> CaseResult {
     let mut ids = Vec::new();
     for name in ["b", "a", "b", "c/d"] {
         ids.push(check_ok(
@@ -304,13 +310,13 @@ async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_err("list the parts under another key", other, &StoreError::NoSuchUpload)
 }
 
-async fn copy<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn copy(fixture: Fixture<'_>) -> CaseResult {
     let bytes = part_bytes(11);
     check_ok("write the source", fixture.put("source", bytes.clone()).await)?;
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let mut parts = Vec::new();
     for (number, range) in [(1, 0..bytes.len()), (2, 100..4_000_000)] {
-        let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("source")).await)?;
+        let reader = check_ok("open", fixture.reader("source").await)?;
         let target = PartTarget {
             key: key("a"),
             upload: upload.clone(),
@@ -334,7 +340,7 @@ async fn copy<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &expected)
 }
 
-async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn checksums(fixture: Fixture<'_>) -> CaseResult {
     for algorithm in Algorithm::ALL {
         let name = algorithm.name();
         let value = Checksum::of(algorithm, b"part");
@@ -371,7 +377,7 @@ async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
                 ChecksumKind::Composite => Checksum::of(algorithm, &value.to_bytes()),
             };
             check_eq(name, written.checksum, Some(ObjectChecksum { value: expected, kind }))?;
-            let head = check_ok(name, fixture.store.head_object(&fixture.bucket, &key(name)).await)?;
+            let head = check_ok(name, fixture.head(name).await)?;
             check_eq(name, head.parts.first().and_then(|part| part.checksum), Some(value))?;
         }
     }

@@ -12,14 +12,14 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::scan::Scan;
-use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{CopyObject, ObjectAddress, PutObject};
 
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
 
 /// An object size that is larger than any block size in use, and not a multiple of one.
 const LARGE_BYTES: usize = (9 << 20) + 4321;
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("attached metadata can change", attached_metadata).await;
     suite.case("reads return written objects", round_trip).await;
     suite.case("any size is kept", sizes).await;
@@ -32,7 +32,7 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("every checksum is kept", checksums).await;
 }
 
-async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn round_trip(fixture: Fixture<'_>) -> CaseResult {
     check_err("read a missing key", fixture.get("a").await, &StoreError::NoSuchKey)?;
     let written = check_ok("write", fixture.put("a", "hello").await)?;
     check_eq("ETag", written.etag.as_str(), "5d41402abc4b2a76b9719d911017c592")?;
@@ -45,7 +45,7 @@ async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             kind: ChecksumKind::FullObject,
         }),
     )?;
-    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    let head = check_ok("head", fixture.head("a").await)?;
     check_eq("head and write agree", &head, &written)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"hello".to_vec())?;
     check_ok("overwrite", fixture.put("a", "world!").await)?;
@@ -56,7 +56,7 @@ async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn sizes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn sizes(fixture: Fixture<'_>) -> CaseResult {
     for size in [0, 1, 4095, 4096, 4097, 65_536, 1 << 20, (1 << 20) + 1, LARGE_BYTES] {
         let bytes = pattern(size, 7);
         let written = check_ok("write", fixture.put("sized", bytes.clone()).await)?;
@@ -66,7 +66,7 @@ async fn sizes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     Ok(())
 }
 
-async fn metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn metadata(fixture: Fixture<'_>) -> CaseResult {
     let text = |text: &str| Some(text.to_owned());
     let metadata = Metadata {
         content_type: text("text/plain; charset=utf-8"),
@@ -92,19 +92,25 @@ async fn metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         fixture
             .store
             .put_object(&fixture.origin, &fixture.bucket, &key("a"), put, body)
-            .await,
+            .await
+            .map(|written| written.info),
     )?;
-    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    let head = check_ok("head", fixture.head("a").await)?;
     check_eq("metadata", head.metadata, metadata)
 }
 
-async fn attached_metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn attached_metadata(fixture: Fixture<'_>) -> CaseResult {
     let tags = |tags: Option<&str>| [("x-amz-tagging".to_owned(), tags.map(str::to_owned))].into();
     let change = async |name: &str, new_tags| {
         fixture
             .store
-            .change_beside(&fixture.origin, &fixture.bucket, &key(name), new_tags)
+            .change_internal_metadata(
+                &fixture.origin,
+                ObjectAddress::current(&fixture.bucket, &key(name)),
+                new_tags,
+            )
             .await
+            .map(|written| written.info)
     };
     check_err(
         "change a missing key",
@@ -125,7 +131,7 @@ async fn attached_metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
             (&changed.etag, changed.modified),
             (&written.etag, written.modified),
         )?;
-        let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+        let head = check_ok("head", fixture.head("a").await)?;
         check_eq("the object afterwards", &head, &changed)?;
         check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &bytes)?;
         let cleared = check_ok("clear", change("a", tags(None)).await)?;
@@ -134,7 +140,7 @@ async fn attached_metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     Ok(())
 }
 
-async fn ranges<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn ranges(fixture: Fixture<'_>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 3);
     check_ok("write", fixture.put("a", bytes.clone()).await)?;
     let mib = 1 << 20;
@@ -146,17 +152,17 @@ async fn ranges<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         (LARGE_BYTES - 1, LARGE_BYTES),
         (9, 9),
     ] {
-        let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+        let reader = check_ok("open", fixture.reader("a").await)?;
         let part = check_ok("read a range", read(reader, start as u64..end as u64).await)?;
         check_bytes("bytes of the range", &part, bytes.get(start..end).unwrap_or_default())?;
     }
     Ok(())
 }
 
-async fn snapshot<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn snapshot(fixture: Fixture<'_>) -> CaseResult {
     let first = pattern(LARGE_BYTES, 1);
     check_ok("write", fixture.put("a", first.clone()).await)?;
-    let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+    let reader = check_ok("open", fixture.reader("a").await)?;
     check_ok("overwrite", fixture.put("a", pattern(LARGE_BYTES, 2)).await)?;
     let size = reader.info().size;
     check_bytes(
@@ -166,7 +172,7 @@ async fn snapshot<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn deletes(fixture: Fixture<'_>) -> CaseResult {
     check_ok("delete a missing key", fixture.delete("a").await)?;
     check_ok("write", fixture.put("a", "a").await)?;
     check_ok("delete", fixture.delete("a").await)?;
@@ -176,7 +182,7 @@ async fn deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"b".to_vec())
 }
 
-async fn invalid_bodies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn invalid_bodies(fixture: Fixture<'_>) -> CaseResult {
     let bytes = Bytes::from(pattern(2 << 20, 5));
     check_ok("write the old version", fixture.put("old", "old").await)?;
     for name in ["old", "new"] {
@@ -213,7 +219,7 @@ async fn invalid_bodies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn put<S: ObjectStore>(fixture: &Fixture<'_, S>, name: &str, body: Body) -> Result<(), StoreError> {
+async fn put(fixture: &Fixture<'_>, name: &str, body: Body) -> Result<(), StoreError> {
     let put = PutObject::default();
     fixture
         .store
@@ -235,7 +241,7 @@ fn interrupted_chunks(bytes: &Bytes) -> [Result<Bytes, BodyError>; 2] {
     [Ok(bytes.clone()), Err(BodyError::Disconnected("gone".to_owned()))]
 }
 
-async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn copies(fixture: Fixture<'_>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 9);
     let source = check_ok("write", fixture.put("a", bytes.clone()).await)?;
     let metadata = Metadata {
@@ -252,11 +258,12 @@ async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let copy_to = |name: &'static str, condition| {
         let (fixture, copy) = (&fixture, copy(condition));
         async move {
-            let reader = fixture.store.get_object(&fixture.bucket, &key("a")).await?;
+            let reader = fixture.reader("a").await?;
             fixture
                 .store
                 .copy_object(&fixture.origin, reader, &fixture.bucket, &key(name), copy)
                 .await
+                .map(|written| written.info)
         }
     };
     let written = check_ok("copy", copy_to("b", WriteCondition::none()).await)?;
@@ -286,7 +293,7 @@ async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     )
 }
 
-async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn checksums(fixture: Fixture<'_>) -> CaseResult {
     for algorithm in Algorithm::ALL {
         let name = algorithm.name();
         let value = Checksum::of(algorithm, b"hello");
@@ -300,11 +307,11 @@ async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             expected,
         );
         check_ok(name, put(&fixture, name, body).await)?;
-        let head = check_ok(name, fixture.store.head_object(&fixture.bucket, &key(name)).await)?;
+        let head = check_ok(name, fixture.head(name).await)?;
         check_eq(name, head.checksum, Some(ObjectChecksum { value, kind }))?;
 
         // A copy can use a different checksum algorithm from its source.
-        let source = check_ok(name, fixture.store.get_object(&fixture.bucket, &key("CRC32")).await)?;
+        let source = check_ok(name, fixture.reader("CRC32").await)?;
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -315,7 +322,8 @@ async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         let (store, origin) = (fixture.store, &fixture.origin);
         let written = store
             .copy_object(origin, source, &fixture.bucket, &key("copy"), copy)
-            .await;
+            .await
+            .map(|written| written.info);
         check_eq(
             name,
             check_ok(name, written)?.checksum,

@@ -6,11 +6,11 @@ use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
 use trellis_s3api::store::listing::{Entry, Query, list_objects};
 use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
-use trellis_s3api::store::{NewUpload, ObjectStore, PutObject};
+use trellis_s3api::store::{NewUpload, PutObject};
 
 use super::{CaseResult, Fixture, Suite, check_eq, check_ok, key};
 
-pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("any key is kept", unusual_keys).await;
     suite.case("scans are ordered", ordered).await;
     suite.case("scans see writes and deletes", writes_and_deletes).await;
@@ -18,7 +18,7 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("scans report storage classes", storage_classes).await;
 }
 
-async fn unusual_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn unusual_keys(fixture: Fixture<'_>) -> CaseResult {
     let long = "\u{e9}".repeat(512);
     let mut names = vec![
         "/",
@@ -73,7 +73,7 @@ async fn unusual_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     Ok(())
 }
 
-async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn storage_classes(fixture: Fixture<'_>) -> CaseResult {
     let metadata = Metadata {
         storage_class: Some("ONEZONE_IA".to_owned()),
         ..Metadata::default()
@@ -91,7 +91,8 @@ async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult 
         "write",
         store
             .put_object(origin, bucket, &key("a"), put, Body::from_bytes("x"))
-            .await,
+            .await
+            .map(|written| written.info),
     )?;
     check_ok("write without a class", fixture.put("b", "x").await)?;
     check_ok(
@@ -116,7 +117,7 @@ async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult 
     check_eq("classes of uploads", classes, vec![Some("ONEZONE_IA")])
 }
 
-async fn ordered<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn ordered(fixture: Fixture<'_>) -> CaseResult {
     let names = ["a", "a/1", "a/2", "a0", "b", "b/1", "c"];
     for name in names.iter().rev() {
         check_ok("write", fixture.put(name, *name).await)?;
@@ -159,7 +160,7 @@ async fn ordered<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     Ok(())
 }
 
-async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn writes_and_deletes(fixture: Fixture<'_>) -> CaseResult {
     let mut present: Vec<String> = Vec::new();
     for step in 0..30_usize {
         let name = format!("key-{:02}", step * 7 % 10);
@@ -191,7 +192,7 @@ async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
 }
 
 /// A store may keep tombstones, so a page of a scan can be empty without being the last.
-async fn deleted_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn deleted_keys(fixture: Fixture<'_>) -> CaseResult {
     const KEYS: usize = 40;
     const STEP: usize = 13;
     let name = |number: usize| format!("folder-{}/{number:02}", number / 20);

@@ -12,8 +12,8 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
-use trellis_s3api::store::versions::{DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, VersionScan};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, ListedVersion, VersionBound, VersionScan};
+use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, PartTarget};
 
 use super::{CaseResult, Fixture, check_eq, check_ok, key, read};
 
@@ -22,7 +22,7 @@ pub(super) fn id_of(info: &ObjectInfo) -> Result<VersionId, String> {
     VersionId::from_metadata(&info.metadata).ok_or_else(|| format!("no version ID in {info:?}"))
 }
 
-impl<S: ObjectStore> Fixture<'_, S> {
+impl Fixture<'_> {
     pub(super) async fn set(&self, setting: Setting, document: Option<String>) -> Result<(), StoreError> {
         let change = SettingsChange::from([(setting, document)]);
         self.store.change_settings(&self.origin, &self.bucket, change).await
@@ -42,16 +42,18 @@ impl<S: ObjectStore> Fixture<'_, S> {
     pub(super) async fn head_by_id(&self, name: &str, version: &VersionId) -> Result<ObjectInfo, StoreError> {
         let key = &key(name);
         self.store
-            .head_version(&self.bucket, ObjectVersion { key, version }, None)
+            .head_object(HeadObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
             .await
+            .result
     }
 
     pub(super) async fn get_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
         let key = &key(name);
         let reader = self
             .store
-            .get_version(&self.bucket, ObjectVersion { key, version })
-            .await?;
+            .get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
+            .await
+            .result?;
         let size = reader.info().size;
         read(reader, 0..size).await
     }
@@ -67,7 +69,9 @@ impl<S: ObjectStore> Fixture<'_, S> {
             bypass,
             ..DeleteObject::default()
         };
-        self.store.delete(&self.origin, &self.bucket, &key(name), delete).await
+        self.store
+            .delete_object(&self.origin, &self.bucket, &key(name), delete)
+            .await
     }
 
     pub(super) async fn create_marker(&self, name: &str) -> Result<VersionId, String> {
@@ -78,11 +82,9 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     /// Copies a version of `from` to the key `to`.
     pub(super) async fn copy_by_id(&self, from: &str, version: &VersionId, to: &str) -> Result<ObjectInfo, StoreError> {
-        let object = ObjectVersion {
-            key: &key(from),
-            version,
-        };
-        let source = self.store.get_version(&self.bucket, object).await?;
+        let from = key(from);
+        let object = ObjectAddress::by_id(&self.bucket, &from, version);
+        let source = self.store.get_object(GetObject::new(object)).await.result?;
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -93,6 +95,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
         self.store
             .copy_object(&self.origin, source, &self.bucket, &key(to), copy)
             .await
+            .map(|written| written.info)
     }
 
     /// Writes an object as a multipart upload, and checks that a repeated completion does not add a version.
@@ -125,15 +128,13 @@ impl<S: ObjectStore> Fixture<'_, S> {
                 origin,
                 bucket,
                 &target.key,
-                &target.upload,
-                completion.clone(),
-                WriteCondition::none(),
+                CompleteUpload::new(&target.upload, completion.clone(), WriteCondition::none()),
             )
         };
-        let info = check_ok("complete", complete().await)?;
+        let info = check_ok("complete", complete().await)?.info;
         check_eq(
             "ID of a repeated completion",
-            id_of(&check_ok("complete again", complete().await)?)?,
+            id_of(&check_ok("complete again", complete().await)?.info)?,
             id_of(&info)?,
         )?;
         Ok(info)
@@ -143,11 +144,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     pub(super) async fn versions(&self, prefix: &str, limit: usize) -> Result<Vec<ListedVersion>, StoreError> {
         let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
         while let Some(from) = next {
-            let scan = VersionScan {
-                prefix: prefix.to_owned(),
-                from,
-                limit,
-            };
+            let scan = VersionScan::new(prefix.to_owned(), from, limit);
             let page = self.store.scan_versions(&self.bucket, scan).await?;
             versions.extend(page.entries);
             next = page.resume;

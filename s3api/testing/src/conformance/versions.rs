@@ -11,19 +11,20 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, Metadata};
+use trellis_s3api::reads::SessionToken;
 use trellis_s3api::settings::versioning::Versioning;
-use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::listing::Query;
 use trellis_s3api::store::versions::{
-    DeleteObject, Deletion, ListedVersion, ObjectVersion, VersionBound, list_version_page, list_versions,
+    DeleteObject, Deletion, ListedVersion, VersionBound, list_version_page, list_versions,
 };
+use trellis_s3api::store::{HeadObject, ObjectAddress};
 use trellis_s3api::tags::HEADER as TAGS;
 
 use super::version_helpers::id_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
 
-pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
+pub(super) async fn run(suite: &mut Suite<'_>) {
     suite.case("versions kept", every_write_is_a_version).await;
     suite.case("versions markers", delete_markers).await;
     suite.case("versions null", null_versions).await;
@@ -37,7 +38,7 @@ pub(super) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
     suite.case("versions attachments", tags_annotations_and_restore).await;
 }
 
-async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn every_write_is_a_version(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let first = fixture.put_version("key", "one").await?;
     let second = fixture.put_version("key", "two").await?;
@@ -64,7 +65,7 @@ async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> Ca
             id,
         )?;
     }
-    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    let current = check_ok("head", fixture.head("key").await)?;
     check_eq("ID of the current version", &id_of(&current)?, &copied)?;
     check_err(
         "ID of another key",
@@ -82,6 +83,7 @@ async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> Ca
         let expected = Deletion {
             version: Some(id.clone()),
             is_delete_marker: false,
+            token: SessionToken::Quorum,
         };
         check_eq(
             "delete by ID",
@@ -103,7 +105,7 @@ async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> Ca
     check_eq("current keys", fixture.keys("", 10).await, Ok(vec!["key".to_owned()]))
 }
 
-async fn delete_markers<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn delete_markers(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let object = fixture.put_version("key", "one").await?;
     let (lower, upper) = (fixture.create_marker("key").await?, fixture.create_marker("key").await?);
@@ -142,13 +144,13 @@ async fn delete_markers<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     check_err("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
 }
 
-async fn null_versions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn null_versions(fixture: Fixture<'_>) -> CaseResult {
     let null = VersionId::null();
     let plain = check_ok("put", fixture.put("key", "plain").await)?;
     check_eq("ID without versioning", VersionId::from_metadata(&plain.metadata), None)?;
     fixture.expect_history(&[&null]).await?;
     fixture.set_versioning(Versioning::Enabled).await?;
-    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    let current = check_ok("head", fixture.head("key").await)?;
     check_eq("ID of an older object", &id_of(&current)?, &null)?;
     let first = fixture.put_version("key", "one").await?;
     fixture.expect_history(&[&first, &null]).await?;
@@ -179,7 +181,7 @@ async fn null_versions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.expect_history(&[&second, &first]).await
 }
 
-async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn conditions(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let old = check_ok("create", fixture.put_if("key", "one", WriteCondition::create()).await)?;
     let if_old = || WriteCondition::replace(old.etag.clone());
@@ -205,7 +207,7 @@ async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         };
         let deleted = fixture
             .store
-            .delete(&fixture.origin, &fixture.bucket, &key("key"), delete)
+            .delete_object(&fixture.origin, &fixture.bucket, &key("key"), delete)
             .await;
         check_eq("conditional delete by ID", deleted.map(drop), expected)?;
     }
@@ -223,13 +225,13 @@ async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     .map(drop)
 }
 
-async fn concurrent_writes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn concurrent_writes(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let written = join_all((0..8).map(|_| fixture.put_version("key", "same"))).await;
     let mut written = written.into_iter().collect::<Result<Vec<_>, _>>()?;
     let listed = check_ok("scan versions", fixture.versions("", 3).await)?;
     let mut listed: Vec<VersionId> = listed.into_iter().map(|listed| listed.version).collect();
-    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    let current = check_ok("head", fixture.head("key").await)?;
     check_eq(
         "the current version is listed first",
         listed.first(),
@@ -241,7 +243,7 @@ async fn concurrent_writes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     check_eq("one version for each write", listed, written)
 }
 
-async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn listing(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let mut expected = Vec::new();
     for name in ["e", "d/2", "d/1", "a\0", "a"] {
@@ -281,7 +283,7 @@ async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 }
 
 /// Clients delete each page before they request the next, so the position is a version that no longer exists.
-async fn emptying_page_by_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn emptying_page_by_page(fixture: Fixture<'_>) -> CaseResult {
     for versioning in [Versioning::Enabled, Versioning::Suspended, Versioning::Enabled] {
         fixture.set_versioning(versioning).await?;
         for name in ["a", "a", "b"] {
@@ -300,7 +302,7 @@ async fn emptying_page_by_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseR
 }
 
 /// A script that keeps the newest versions would delete them if they were listed twice.
-async fn null_version_at_the_end_of_a_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn null_version_at_the_end_of_a_page(fixture: Fixture<'_>) -> CaseResult {
     // The null version is the oldest version of `a`, and the second of three versions of `b`.
     fixture.set_versioning(Versioning::Suspended).await?;
     let null = fixture.put_version("a", "text").await?;
@@ -335,8 +337,8 @@ async fn null_version_at_the_end_of_a_page<S: ObjectStore>(fixture: Fixture<'_, 
 }
 
 /// The keys and IDs on one page, and the position after it.
-async fn page<S: ObjectStore>(
-    fixture: &Fixture<'_, S>,
+async fn page(
+    fixture: &Fixture<'_>,
     from: VersionBound,
     limit: usize,
 ) -> Result<(Vec<(String, VersionId)>, Option<VersionBound>), String> {
@@ -355,18 +357,21 @@ async fn page<S: ObjectStore>(
     Ok((listed.map(name).collect(), next))
 }
 
-async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
+async fn tags_annotations_and_restore(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
     let (first, second) = (
         fixture.put_version("key", "one").await?,
         fixture.put_version("key", "two").await?,
     );
-    let old = ObjectVersion { key, version: &first };
+    let old = ObjectAddress::by_id(bucket, key, &first);
     let change = InternalMetadataChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
     let tagged = check_ok(
         "tag a version",
-        store.change_version_beside(origin, bucket, old, change).await,
+        store
+            .change_internal_metadata(origin, old, change)
+            .await
+            .map(|written| written.info),
     )?;
     check_eq("ID of the tagged version", &id_of(&tagged)?, &first)?;
     let name = check_ok("name", AnnotationName::parse("note"))?;
@@ -377,14 +382,16 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
     check_ok(
         "annotate a version",
         store
-            .put_version_annotation(origin, bucket, old, put, Body::from_bytes("text"))
+            .put_annotation(origin, old, put, Body::from_bytes("text"), Bypass::None)
             .await,
     )?;
-    let current = check_ok("head", store.head_object(bucket, key).await)?;
+    let current = check_ok("head", store.head_object(HeadObject::current(bucket, key)).await.result)?;
     check_eq("tags of the current version", current.metadata.beside.get(TAGS), None)?;
     let current_annotations = check_ok(
         "list annotations",
-        store.list_annotations(bucket, key, AnnotationScan::first(9)).await,
+        store
+            .list_annotations(ObjectAddress::current(bucket, key), AnnotationScan::first(9))
+            .await,
     )?;
     check_eq(
         "annotations of the current version",
@@ -392,16 +399,12 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
         0,
     )?;
 
-    let restored = store
-        .restore_version(origin, bucket, old, WriteCondition::create())
-        .await;
+    let restored = store.restore_version(origin, old, WriteCondition::create()).await;
     check_err("restore over an object", restored, &StoreError::PreconditionFailed)?;
     let marker = fixture.create_marker("key").await?;
     let restored = check_ok(
         "restore",
-        store
-            .restore_version(origin, bucket, old, WriteCondition::create())
-            .await,
+        store.restore_version(origin, old, WriteCondition::create()).await,
     )?;
     fixture
         .expect_history(&[&id_of(&restored)?, &marker, &second, &first])
@@ -413,22 +416,17 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
     )?;
     check_eq("restored ETag", &restored.etag, &tagged.etag)?;
 
-    let text = check_ok(
-        "get an annotation",
-        store.get_version_annotation(bucket, old, &name).await,
-    )?;
+    let text = check_ok("get an annotation", store.get_annotation(old, &name).await)?;
     check_eq("annotation by ID", read(text, 0..4).await, Ok("text".into()))?;
     check_ok(
         "delete an annotation",
         store
-            .delete_version_annotation(origin, bucket, old, &name, WriteCondition::none())
+            .delete_annotation(origin, old, &name, WriteCondition::none(), Bypass::None)
             .await,
     )?;
     let old_annotations = check_ok(
         "list annotations",
-        store
-            .list_version_annotations(bucket, old, AnnotationScan::first(9))
-            .await,
+        store.list_annotations(old, AnnotationScan::first(9)).await,
     )?;
     check_eq("annotations of the old version", old_annotations.entries.len(), 0)?;
     check_ok(
@@ -438,7 +436,7 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
     check_eq("restored content", fixture.get("key").await, Ok("one".into()))?;
     let text = check_ok(
         "get the restored annotation",
-        store.get_annotation(bucket, key, &name).await,
+        store.get_annotation(ObjectAddress::current(bucket, key), &name).await,
     )?;
     check_eq("restored annotation", read(text, 0..4).await, Ok("text".into()))
 }

@@ -5,38 +5,38 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Bypass, Lock};
-use trellis_s3api::store::CopyObject;
 use trellis_s3api::store::annotations::{
     ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
     prepare_copy, seal,
 };
 use trellis_s3api::store::scan::Page;
+use trellis_s3api::store::{CopyObject, ObjectAddress};
 
 use super::state::Object;
-use super::{MemoryReader, MemoryStore, VersionRef, collect_object, now};
+use super::{MemoryReader, MemoryStore, collect_object, now};
 
 type Annotations = BTreeMap<AnnotationName, Arc<Object>>;
 
 impl MemoryStore {
     pub(super) async fn annotate(
         &self,
-        bucket: &BucketInfo,
-        target: VersionRef<'_>,
+        address: ObjectAddress<'_>,
         put: PutAnnotation,
         text: Body,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
-        let object = self.open(bucket, target)?.object;
+        let object = self.open(address)?.object;
         let (metadata, text) = seal(self, &object.info.metadata, text).await?;
         let text = collect_object(metadata, text).await?;
         let info = text.info.clone();
         let mut state = self.state();
-        let object = state.bucket_mut(bucket)?.object_mut(target)?;
+        let object = state
+            .bucket_mut(address.bucket)?
+            .object_mut((address.key, address.version))?;
         put.object.holds(Some(&object.info.etag))?;
         if object.annotations.len() >= ANNOTATIONS_MAX && !object.annotations.contains_key(&put.name) {
             return Err(StoreError::TooManyAnnotations);
@@ -48,14 +48,15 @@ impl MemoryStore {
 
     pub(super) fn remove_annotation(
         &self,
-        bucket: &BucketInfo,
-        target: VersionRef<'_>,
+        address: ObjectAddress<'_>,
         name: &AnnotationName,
         condition: &WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         let mut state = self.state();
-        let object = state.bucket_mut(bucket)?.object_mut(target)?;
+        let object = state
+            .bucket_mut(address.bucket)?
+            .object_mut((address.key, address.version))?;
         condition.holds(Some(&object.info.etag))?;
         object.check_annotation_lock(name, bypass)?;
         object.annotations.remove(name);
@@ -77,7 +78,7 @@ impl MemoryStore {
                 object: Arc::clone(text),
                 key: None,
             };
-            let (metadata, text) = prepare_copy(self, text, &copy.metadata, copy.checksum).await?;
+            let (metadata, text) = prepare_copy(self, text.into_reader(), &copy.metadata, copy.checksum).await?;
             annotations.insert(name.clone(), Arc::new(collect_object(metadata, text).await?));
         }
         Ok(annotations)

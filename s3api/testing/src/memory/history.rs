@@ -9,6 +9,7 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Lock, LockChange};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey, Timestamp, unhex};
+use trellis_s3api::reads::SessionToken;
 use trellis_s3api::settings::SettingsChange;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::reservation;
@@ -151,6 +152,7 @@ impl State {
             return Ok(Deletion {
                 version: Some(id),
                 is_delete_marker: true,
+                token: SessionToken::Quorum,
             });
         }
         if let Some(object) = object {
@@ -163,6 +165,7 @@ impl State {
         Ok(Deletion {
             version: delete.version,
             is_delete_marker,
+            token: SessionToken::Quorum,
         })
     }
 }
@@ -258,6 +261,7 @@ impl Bucket {
                 is_latest: position == 0,
                 modified: version.modified,
                 object: version.object.as_ref().map(|object| object.listed(key)),
+                token: None,
             })
         });
         let entries: Vec<ListedVersion> = listed.by_ref().take(scan.limit).collect();

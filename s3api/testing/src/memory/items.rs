@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::{
-    EMPTY_TOKEN, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    ChangesPage, EMPTY_TOKEN, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PageEnd, PartitionCounts, PolledItem,
+    RangePage, Tombstones,
 };
 
 use super::MemoryStore;
@@ -117,6 +119,7 @@ impl MemoryStore {
     }
 }
 
+#[async_trait]
 impl ItemStore for MemoryStore {
     async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
         let tokens = writes
@@ -146,6 +149,7 @@ impl ItemStore for MemoryStore {
         partition: &str,
         range: &KeyRange,
         limit: usize,
+        _: Tombstones,
     ) -> Result<RangePage<Item>, StoreError> {
         let state = self.state();
         let items = state.bucket(bucket)?.items.range(partition, range).into_iter();
@@ -190,17 +194,17 @@ impl ItemStore for MemoryStore {
         range: &KeyRange,
         marker: Option<&str>,
         timeout: Duration,
-    ) -> Result<Option<RangeChanges>, StoreError> {
+    ) -> Result<Option<ChangesPage>, StoreError> {
         let covered = marker.map_or(Ok(0), parse_token)?;
         let changes = |bucket_items: &Items| {
             let mut changed = bucket_items.range(partition, range);
             changed.retain(|(_, values)| values.last_write() > covered);
-            (marker.is_none() || !changed.is_empty()).then(|| RangeChanges {
+            (marker.is_none() || !changed.is_empty()).then(|| ChangesPage {
                 items: changed
                     .iter()
                     .map(|(key, values)| ((*key).clone(), values.item()))
                     .collect(),
-                marker: bucket_items.last_write.to_string(),
+                end: PageEnd::Marker(bucket_items.last_write.to_string()),
             })
         };
         self.wait_for(bucket, timeout, changes).await

@@ -14,19 +14,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use async_trait::async_trait;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::access::identity::Identity;
 use trellis_s3api::body::{Body, ByteStream, stream_of};
-use trellis_s3api::bucket::{
-    Access, AccessKey, BucketCreation, BucketInfo, BucketName, Credential, Grant, Rate, Secret,
-};
-use trellis_s3api::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, SecretKey, Stream};
+use trellis_s3api::bucket::{Access, AccessKey, BucketCreation, BucketName, Credential, Grant, Rate, Secret};
+use trellis_s3api::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, Scheme, SecretKey, Stream};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
-use trellis_s3api::store::ObjectReader;
+use trellis_s3api::store::{ObjectAddress, ObjectReader, Reader};
 
 use state::{Object, Segment, State};
 
@@ -137,8 +136,8 @@ impl MemoryStore {
         self.pause_lock.write().await
     }
 
-    fn open(&self, bucket: &BucketInfo, target: VersionRef<'_>) -> Result<MemoryReader, StoreError> {
-        let object = Arc::clone(self.state().bucket(bucket)?.object(target)?);
+    fn open(&self, ObjectAddress { bucket, key, version }: ObjectAddress<'_>) -> Result<MemoryReader, StoreError> {
+        let object = Arc::clone(self.state().bucket(bucket)?.object((key, version))?);
         Ok(MemoryReader { object, key: None })
     }
 
@@ -153,20 +152,28 @@ impl Default for MemoryStore {
     }
 }
 
+impl MemoryReader {
+    fn into_reader(self) -> Reader {
+        Box::new(self)
+    }
+}
+
 impl ObjectReader for MemoryReader {
     fn info(&self) -> &ObjectInfo {
         &self.object.info
     }
 
-    fn unlock(&mut self, key: BodyKey) {
+    fn unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
         self.key = Some(key);
+        Ok(())
     }
 
-    fn read(self, range: Range<u64>) -> ByteStream {
+    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         stream_of(self.object.slice(range, self.key.as_ref()))
     }
 }
 
+#[async_trait]
 impl KeyRing for MemoryStore {
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         let state = self.state();
@@ -178,6 +185,11 @@ impl KeyRing for MemoryStore {
             version: u32::try_from(version).unwrap_or(u32::MAX),
             secret,
         }))
+    }
+
+    fn scheme(&self) -> Scheme {
+        // Counter mode keeps the length, so the stored bytes can be sliced like the plaintext.
+        Scheme::Ctr
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {

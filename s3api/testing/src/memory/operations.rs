@@ -2,39 +2,89 @@
 //!
 //! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use trellis_s3api::access::identity::Signer;
+use async_trait::async_trait;
+use trellis_s3api::access::identity::{Attached, Identity, Signer};
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential};
+use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Delegation};
 use trellis_s3api::encryption::{CustomerKey, Stream};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Bypass, Lock, LockChange};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
+use trellis_s3api::reads::{Observed, SessionToken};
+use trellis_s3api::session::Rejection;
 use trellis_s3api::settings::consistency::ContentAddressing;
+use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_s3api::settings::{Settings, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use trellis_s3api::store::multipart::{Completion, PartInfo, encrypt_part, prepare_part};
-use trellis_s3api::store::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
-use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_as_body};
+use trellis_s3api::store::multipart::{PartInfo, encrypt_part, prepare_part};
+use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
+use trellis_s3api::store::{
+    CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, ObjectStore, Origin, PartPage,
+    PartTarget, PutObject, Reader, SessionError, SessionSigner, Written, read_as_body,
+};
 
 use super::state::{Object, Segment};
 use super::{MemoryReader, MemoryStore, collect_object, now};
 
+/// The maximum number of objects that one page of a search examines.
+const EXAMINED_MAX_OBJECTS: usize = 1000;
+
+/// The result of a write. Every read of this store is linearizable, so its tokens have no position.
+fn written(info: ObjectInfo) -> Written {
+    let token = SessionToken::Quorum;
+    Written { info, token }
+}
+
+#[async_trait]
 impl ObjectStore for MemoryStore {
-    type Reader = MemoryReader;
-
-    async fn credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
-        Ok(self.state().keys.get(key).cloned())
-    }
-
     async fn signer(&self, key: &AccessKey) -> Result<Option<Signer>, StoreError> {
         let state = self.state();
         let (credential, identity) = (state.keys.get(key).cloned(), state.identities.get(key).cloned());
         Ok(credential.map(|credential| Signer { credential, identity }))
+    }
+
+    async fn session_signer(&self, _: &AccessKey, _: &str) -> Result<SessionSigner, SessionError> {
+        // This store issues no sessions.
+        Err(Rejection::UnknownFormat.into())
+    }
+
+    async fn session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
+        let mut signer = self.signer(id).await?;
+        if let Some(signer) = &mut signer {
+            let without_policies = Identity {
+                id: id.0.clone(),
+                ..Identity::default()
+            };
+            signer.identity.get_or_insert(Arc::new(without_policies));
+        }
+        Ok(signer)
+    }
+
+    async fn group_policies(&self, groups: &[String]) -> Result<Vec<Attached>, StoreError> {
+        let missing = |name| Attached {
+            source: format!("group \"{name}\""),
+            policy: None,
+        };
+        Ok(groups.iter().map(missing).collect())
+    }
+
+    async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError> {
+        Ok(self.state().keys.contains_key(key))
+    }
+
+    async fn delegation(&self, _: &AccessKey) -> Result<Option<Delegation>, StoreError> {
+        Ok(None)
+    }
+
+    async fn is_operator(&self, _: &AccessKey) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     async fn all_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
@@ -46,7 +96,7 @@ impl ObjectStore for MemoryStore {
             .collect())
     }
 
-    async fn keys_named(&self, name: &str) -> Result<Vec<AccessKey>, StoreError> {
+    async fn keys_named(&self, _: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
         let state = self.state();
         let named = state.key_names.iter().filter(|(key_name, _)| key_name == name);
         Ok(named.map(|(_, key)| key.clone()).collect())
@@ -58,23 +108,21 @@ impl ObjectStore for MemoryStore {
         Ok(entry.map(|(name, _)| name.clone()))
     }
 
-    async fn list_buckets(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
-        Ok(self.state().buckets_of(caller))
+    async fn list_buckets(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError> {
+        Ok(scan.page_of(self.state().buckets_of(caller)))
     }
 
-    async fn create_bucket(&self, origin: &Origin, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.state().create_bucket(origin, name, now())
-    }
-
-    async fn create_content_addressed_bucket(
+    async fn create_bucket(
         &self,
         origin: &Origin,
         name: &BucketName,
-        addressing: ContentAddressing,
+        addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
         let mut state = self.state();
         let bucket = state.create_bucket(origin, name, now())?;
-        state.bucket_mut(&bucket)?.settings = Arc::new(addressing.settings());
+        if let Some(addressing) = addressing {
+            state.bucket_mut(&bucket)?.settings = Arc::new(addressing.settings());
+        }
         Ok(bucket)
     }
 
@@ -85,6 +133,16 @@ impl ObjectStore for MemoryStore {
             .get(state.aliases.get(name).unwrap_or(name))
             .map(|bucket| bucket.info.clone())
             .ok_or(StoreError::NoSuchBucket)
+    }
+
+    fn prefetch_bucket(&self, _: &BucketName) {}
+
+    async fn may_have_items(&self, _: &BucketInfo) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
+    fn lifecycle_day_ms(&self) -> u64 {
+        DAY_MS
     }
 
     async fn delete_bucket(&self, _: &Origin, bucket: &BucketInfo) -> Result<(), StoreError> {
@@ -99,18 +157,6 @@ impl ObjectStore for MemoryStore {
         self.state().bucket_mut(bucket)?.change_settings(&change)
     }
 
-    async fn change_beside(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        change: InternalMetadataChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.state()
-            .bucket_mut(bucket)?
-            .change_internal_metadata((key, None), &change)
-    }
-
     async fn put_object(
         &self,
         _: &Origin,
@@ -118,91 +164,28 @@ impl ObjectStore for MemoryStore {
         key: &ObjectKey,
         put: PutObject,
         body: Body,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let object = collect_object(put.metadata, body).await?;
-        self.state().write(bucket, key, &put.condition, object)
-    }
-
-    async fn put_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        put: PutAnnotation,
-        text: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.annotate(bucket, (key, None), put, text, Bypass::None).await
-    }
-
-    async fn get_annotation(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-    ) -> Result<MemoryReader, StoreError> {
-        self.open(bucket, (key, None))?.annotation(name)
-    }
-
-    async fn list_annotations(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        scan: AnnotationScan,
-    ) -> Result<AnnotationPage, StoreError> {
-        Ok(self.get_object(bucket, key).await?.object.list_annotations(&scan))
-    }
-
-    async fn delete_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        self.remove_annotation(bucket, (key, None), name, &condition, Bypass::None)
-    }
-
-    async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<MemoryReader, StoreError> {
-        self.open(bucket, (key, None))
-    }
-
-    async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        self.get_object(bucket, key)
-            .await
-            .map(|reader| reader.object.info.clone())
-    }
-
-    async fn delete_object(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        let delete = DeleteObject {
-            condition,
-            ..DeleteObject::default()
-        };
-        self.state().delete(bucket, key, delete, now()).map(drop)
+        self.state().write(bucket, key, &put.condition, object).map(written)
     }
 
     async fn copy_object(
         &self,
         _: &Origin,
-        source: MemoryReader,
+        source: Reader,
         bucket: &BucketInfo,
         key: &ObjectKey,
         copy: CopyObject,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let _guard = self.pause_lock.read().await;
+        let source = source.downcast::<MemoryReader>();
         let annotations = self.copied_annotations(&source.object, &copy).await?;
         let body = read_as_body(source, copy.checksum).encrypted(copy.key.as_ref());
         let object = Object {
             annotations,
             ..collect_object(copy.metadata, body).await?
         };
-        self.state().write(bucket, key, &copy.condition, object)
+        self.state().write(bucket, key, &copy.condition, object).map(written)
     }
 
     async fn create_upload(
@@ -256,18 +239,32 @@ impl ObjectStore for MemoryStore {
         Ok(part)
     }
 
+    async fn copy_part(
+        &self,
+        origin: &Origin,
+        source: Reader,
+        range: Range<u64>,
+        bucket: &BucketInfo,
+        target: &PartTarget,
+    ) -> Result<PartInfo, StoreError> {
+        let size = range.end - range.start;
+        let body = Body::from_stream(source.read(range), size);
+        self.put_part(origin, bucket, target, body).await
+    }
+
     async fn complete_upload(
         &self,
         _: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        upload: &UploadId,
-        completion: Completion,
-        condition: WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
+        complete: CompleteUpload,
+    ) -> Result<Written, StoreError> {
         let _guard = self.pause_lock.read().await;
-        self.state()
-            .complete_upload(bucket, key, upload, completion, &condition, now())
+        let (upload, condition) = (&complete.upload, &complete.condition);
+        let result = self
+            .state()
+            .complete_upload(bucket, key, upload, complete.completion, condition, now());
+        result.map(written)
     }
 
     async fn abort_upload(
@@ -290,6 +287,7 @@ impl ObjectStore for MemoryStore {
         upload: &UploadId,
         after: u16,
         limit: usize,
+        _: Option<&CustomerKey>,
     ) -> Result<PartPage, StoreError> {
         Ok(self.state().upload(bucket, key, upload)?.list(after, limit))
     }
@@ -298,32 +296,121 @@ impl ObjectStore for MemoryStore {
         Ok(self.state().bucket(bucket)?.scan(&scan))
     }
 
-    async fn scan_uploads(&self, bucket: &BucketInfo, scan: UploadScan) -> Result<UploadPage, StoreError> {
-        Ok(self.state().bucket(bucket)?.scan_uploads(&scan))
+    async fn guess_scan(&self, _: &BucketInfo, _: Scan) -> Option<Page<String, String>> {
+        None
     }
 
-    fn supports_versioning(&self) -> bool {
-        true
+    async fn search(&self, bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError> {
+        let state = self.state();
+        let bucket = state.bucket(bucket)?;
+        let scanned = bucket.scan(&Scan {
+            prefix: search.prefix,
+            from: Bound::Included(search.from),
+            limit: EXAMINED_MAX_OBJECTS,
+        });
+        let mut page = SearchPage {
+            objects: Vec::new(),
+            next: scanned.resume.map(|last| format!("{last}\0")),
+        };
+        for listed in scanned.entries {
+            let metadata = bucket.object((&listed.key, None))?.info.metadata.clone();
+            let object = FoundObject { listed, metadata };
+            if search.filter.as_ref().is_none_or(|filter| filter.matches(&object)) {
+                page.objects.push(object);
+            }
+        }
+        page.truncate(search.limit);
+        Ok(page)
+    }
+
+    async fn scan_uploads(&self, bucket: &BucketInfo, scan: UploadScan) -> Result<UploadPage, StoreError> {
+        Ok(self.state().bucket(bucket)?.scan_uploads(&scan))
     }
 
     async fn reserve_version(&self, _: &BucketInfo, _: &ObjectKey) -> Option<VersionId> {
         self.state().reserve_version()
     }
 
-    async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<MemoryReader, StoreError> {
-        self.open(bucket, (object.key, Some(object.version)))
+    async fn get_object(&self, get: GetObject<'_>) -> Observed<Reader> {
+        Observed::linearizable(self.open(get.object)).map(MemoryReader::into_reader)
     }
 
-    async fn head_version(
+    async fn head_object(&self, head: HeadObject<'_>) -> Observed<ObjectInfo> {
+        Observed::linearizable(self.open(head.object)).map(|reader| reader.object.info.clone())
+    }
+
+    async fn restore_version(
         &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        _: Option<&CustomerKey>,
+        _: &Origin,
+        source: ObjectAddress<'_>,
+        condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        Ok(self.get_version(bucket, object).await?.object.info.clone())
+        let mut state = self.state();
+        let mut restored = Object::clone(state.bucket(source.bucket)?.object((source.key, source.version))?);
+        restored.info.modified = now();
+        Lock::take_from(&mut restored.info.metadata);
+        state.write(source.bucket, source.key, &condition, restored)
     }
 
-    async fn delete(
+    async fn change_internal_metadata(
+        &self,
+        _: &Origin,
+        object: ObjectAddress<'_>,
+        change: InternalMetadataChange,
+    ) -> Result<Written, StoreError> {
+        let mut state = self.state();
+        let bucket = state.bucket_mut(object.bucket)?;
+        bucket
+            .change_internal_metadata((object.key, object.version), &change)
+            .map(written)
+    }
+
+    async fn change_lock(
+        &self,
+        _: &Origin,
+        object: ObjectAddress<'_>,
+        change: LockChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        let mut state = self.state();
+        let bucket = state.bucket_mut(object.bucket)?;
+        bucket.change_lock((object.key, object.version), change, now())
+    }
+
+    async fn put_annotation(
+        &self,
+        _: &Origin,
+        object: ObjectAddress<'_>,
+        put: PutAnnotation,
+        text: Body,
+        bypass: Bypass,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.annotate(object, put, text, bypass).await
+    }
+
+    async fn get_annotation(&self, object: ObjectAddress<'_>, name: &AnnotationName) -> Result<Reader, StoreError> {
+        Ok(self.open(object)?.annotation(name)?.into_reader())
+    }
+
+    async fn list_annotations(
+        &self,
+        object: ObjectAddress<'_>,
+        scan: AnnotationScan,
+    ) -> Result<AnnotationPage, StoreError> {
+        Ok(self.open(object)?.object.list_annotations(&scan))
+    }
+
+    async fn delete_annotation(
+        &self,
+        _: &Origin,
+        object: ObjectAddress<'_>,
+        name: &AnnotationName,
+        condition: WriteCondition,
+        bypass: Bypass,
+    ) -> Result<(), StoreError> {
+        self.remove_annotation(object, name, &condition, bypass)
+    }
+
+    async fn delete_object(
         &self,
         _: &Origin,
         bucket: &BucketInfo,
@@ -333,117 +420,11 @@ impl ObjectStore for MemoryStore {
         self.state().delete(bucket, key, delete, now())
     }
 
-    async fn change_version_beside(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        change: InternalMetadataChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.state()
-            .bucket_mut(bucket)?
-            .change_internal_metadata((object.key, Some(object.version)), &change)
-    }
-
-    async fn change_lock(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        version: Option<&VersionId>,
-        change: LockChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.state()
-            .bucket_mut(bucket)?
-            .change_lock((key, version), change, now())
-    }
-
     async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {
         self.state().bucket(bucket)?.scan_versions(&scan)
     }
 
     fn marker_before(&self, version: &VersionId) -> Option<VersionId> {
         super::history::marker_before(version)
-    }
-
-    async fn put_version_annotation(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        put: PutAnnotation,
-        text: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.put_version_annotation_with(origin, bucket, object, put, text, Bypass::None)
-            .await
-    }
-
-    async fn put_version_annotation_with(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        put: PutAnnotation,
-        text: Body,
-        bypass: Bypass,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.annotate(bucket, (object.key, Some(object.version)), put, text, bypass)
-            .await
-    }
-
-    async fn get_version_annotation(
-        &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-    ) -> Result<MemoryReader, StoreError> {
-        self.get_version(bucket, object).await?.annotation(name)
-    }
-
-    async fn list_version_annotations(
-        &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        scan: AnnotationScan,
-    ) -> Result<AnnotationPage, StoreError> {
-        Ok(self.get_version(bucket, object).await?.object.list_annotations(&scan))
-    }
-
-    async fn delete_version_annotation(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        self.delete_version_annotation_with(origin, bucket, object, name, condition, Bypass::None)
-            .await
-    }
-
-    async fn delete_version_annotation_with(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-        condition: WriteCondition,
-        bypass: Bypass,
-    ) -> Result<(), StoreError> {
-        self.remove_annotation(bucket, (object.key, Some(object.version)), name, &condition, bypass)
-    }
-
-    async fn restore_version(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        condition: WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
-        let mut state = self.state();
-        let mut restored = Object::clone(state.bucket(bucket)?.object((object.key, Some(object.version)))?);
-        restored.info.modified = now();
-        Lock::take_from(&mut restored.info.metadata);
-        state.write(bucket, object.key, &condition, restored)
     }
 }

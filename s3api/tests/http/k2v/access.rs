@@ -193,7 +193,7 @@ async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not(
         requests: None,
         bytes: Some(1),
     };
-    k2v.api.store().limit_key(KEY, one_byte_per_second);
+    k2v.store.limit_key(KEY, one_byte_per_second);
     for path in ["/health", "/health/serving"] {
         assert_eq!(k2v_request("GET", path).anonymous().send(&k2v).await.status, 200);
     }

@@ -22,14 +22,14 @@ fn poll_after(token: u64) -> Request {
 }
 
 async fn wait_for_polls(server: &Server, polls: usize) {
-    while server.api.store().waiting_polls() != polls {
+    while server.store.waiting_polls() != polls {
         yield_now().await;
     }
 }
 
 /// Sends the requests on a new connection, and returns when one of them waits.
 async fn start_polls(server: &Server, requests: &[Request]) -> TcpStream {
-    let (mut stream, waiting) = (server.connect().await, server.api.store().waiting_polls());
+    let (mut stream, waiting) = (server.connect().await, server.store.waiting_polls());
     let bytes: Vec<_> = requests.iter().map(|request| request.bytes("host")).collect();
     stream.write_all(&bytes.concat()).await.unwrap();
     wait_for_polls(server, waiting + 1).await;
@@ -100,7 +100,7 @@ async fn poll_outlasts_the_connection_timeouts_and_ends_with_304() {
     let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(599)).await;
-    assert_eq!(k2v.api.store().waiting_polls(), 1);
+    assert_eq!(k2v.store.waiting_polls(), 1);
     tokio::time::advance(std::time::Duration::from_secs(2)).await;
     tokio::time::resume();
     assert_eq!(Response::read(&mut stream).await.status, 304);
@@ -145,7 +145,7 @@ async fn poll_returns_no_change_after_its_key_was_rotated() {
     grant(&s3, GUEST, Access::Read);
     let poll = poll_after(0).with(|request| request.key = GUEST.to_owned());
     let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
-    s3.api.store().add_key(GUEST, "new secret", BucketCreation::Denied);
+    s3.store.add_key(GUEST, "new secret", BucketCreation::Denied);
     write(&k2v, Some("secret"), "").await;
     (Response::read(&mut stream).await).expect_error(403, "AccessDenied", "while the poll was waiting");
 }

@@ -68,7 +68,7 @@ async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> St
 
 /// Like [`send_while_blocked`], and runs `interference` before the store continues.
 async fn send_around(server: &Server, request: &[u8], marker: &str, interference: impl Future<Output = ()>) -> String {
-    let store_lock = server.api.store().pause_slow_operations().await;
+    let store_lock = server.store.pause_slow_operations().await;
     let mut stream = server.connect().await;
     stream.write_all(request).await.unwrap();
     let mut response = Vec::new();

@@ -227,7 +227,7 @@ async fn only_the_owner_and_grantees_can_access_a_bucket() {
         .expect(403, "AccessDenied");
     assert!(as_guest("GET", "/").send(&server).await.elements("Name").is_empty());
     let (name, guest) = (BucketName::parse("bucket").unwrap(), AccessKey(GUEST.to_owned()));
-    server.api.store().grant(&name, &guest, Access::Read).unwrap();
+    server.store.grant(&name, &guest, Access::Read).unwrap();
     assert_eq!(as_guest("GET", "/bucket/key").send(&server).await.text(), "hello");
     assert_eq!(as_guest("GET", "/").send(&server).await.elements("Name"), ["bucket"]);
     as_guest("PUT", "/bucket/key")

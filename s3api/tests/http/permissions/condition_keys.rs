@@ -27,7 +27,7 @@ pub(crate) async fn set_policy(server: &Server, statements: Value) {
 /// access.
 pub(crate) async fn server_for(effect: &str) -> Server {
     let server = Server::start().await;
-    server.api.store().name_key(GUEST, "anna");
+    server.store.name_key(GUEST, "anna");
     let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", "color=red");
     put.body("hello").send(&server).await.expect(200, "");
     if effect == "Deny" {
@@ -287,7 +287,7 @@ async fn a_key_that_applies_to_no_action_of_its_statement_is_rejected() {
 async fn an_alias_does_not_evade_a_deny_on_the_copy_source() {
     let server = server_for("Deny").await;
     let [bucket, alias] = ["bucket", "alias"].map(|name| BucketName::parse(name).unwrap());
-    server.api.store().add_alias(&bucket, alias);
+    server.store.add_alias(&bucket, alias);
     let deny = |source: &str| statement("Deny", json!({"StringLike": {"s3:x-amz-copy-source": source}}));
     for (denied, status) in [("bucket/other", 200), ("bucket/k*", 403)] {
         set_policy(&server, deny(denied)).await;

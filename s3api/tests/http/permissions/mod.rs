@@ -21,7 +21,7 @@ const PUBLIC_READ: (&str, &str) = ("x-amz-acl", "public-read");
 pub(crate) fn grant(server: &Server, key: &str, access: Access) {
     let bucket = BucketName::parse("bucket").unwrap();
     let key = AccessKey(key.to_owned());
-    server.api.store().grant(&bucket, &key, access).unwrap();
+    server.store.grant(&bucket, &key, access).unwrap();
 }
 
 async fn guest(server: &Server, method: &str, path: &str) -> Response {
@@ -90,11 +90,7 @@ async fn public_bucket_allows_only_reading_objects() {
     let guest_key = AccessKey(GUEST.to_owned());
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
-    server
-        .api
-        .store()
-        .grant(&guests, &guest_key, Access::ReadWrite)
-        .unwrap();
+    server.store.grant(&guests, &guest_key, Access::ReadWrite).unwrap();
     for (source, status, code) in [("/bucket/key", 200, ""), ("/bucket/none", 403, "AccessDenied")] {
         let copy = Request::new("PUT", "/guests/copy").header("x-amz-copy-source", source);
         let response = copy.with(|request| request.key = GUEST.to_owned()).send(&server).await;

@@ -100,7 +100,7 @@ async fn invalid_policy_is_rejected_and_changes_nothing() {
 async fn policy_can_refer_to_an_access_key_by_name() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    let store = server.api.store();
+    let store = &*server.store;
     store.name_key(GUEST, "anna b");
     let policy_for =
         |name: &str| policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", &format!("{{\"AWS\": \"{name}\"}}"));
@@ -126,7 +126,7 @@ async fn policy_can_refer_to_an_access_key_by_name() {
 #[tokio::test]
 async fn policy_with_key_ids_is_set_only_if_its_names_have_them() {
     let server = Server::start().await;
-    server.api.store().name_key(GUEST, "anna");
+    server.store.name_key(GUEST, "anna");
     let text = policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", "{\"AWS\": \"anna\"}");
     let document = |id: &str| serde_json::json!({"policy": text, "key_ids": {"anna": id}});
     let inspecting = |method| Request::new(method, "/bucket?policy").header("x-trellis-inspect", "true");
@@ -212,7 +212,7 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
     let key = AccessKey(GUEST.to_owned());
-    server.api.store().grant(&guests, &key, Access::ReadWrite).unwrap();
+    server.store.grant(&guests, &key, Access::ReadWrite).unwrap();
     let copy = async |from: &str, to: &str| {
         by_guest(Request::new("PUT", to).header("x-amz-copy-source", from))
             .send(&server)
@@ -402,7 +402,7 @@ async fn copy_is_authorised_by_its_source_and_tags() {
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
     let key = AccessKey(GUEST.to_owned());
-    server.api.store().grant(&guests, &key, Access::ReadWrite).unwrap();
+    server.store.grant(&guests, &key, Access::ReadWrite).unwrap();
     let copy = |directive: &str| {
         let request = Request::new("PUT", "/guests/copy").header("x-amz-copy-source", "/bucket/in/a+b?versionId=null");
         by_guest(request.header("x-amz-tagging-directive", directive))

@@ -71,7 +71,7 @@ async fn start_portal_with(handler: impl PortalHandler) -> Server {
         clock: Arc::new(|| WallTime::from_seconds(NOW)),
         ..S3ServerConfig::default()
     };
-    let portal = Portal::new(MemoryStore::new().with_key(KEY, SECRET), config, handler);
+    let portal = Portal::new(Arc::new(MemoryStore::new().with_key(KEY, SECRET)), config, handler);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     server.address = listener.local_addr().unwrap();
     #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]

@@ -27,7 +27,7 @@ fn assert_slow_down(response: &Response) {
 #[tokio::test]
 async fn key_over_its_limit_is_rejected_before_the_body_is_read() {
     let server = Server::start().await;
-    let store = server.api.store();
+    let store = &*server.store;
     store.limit_key(KEY, SLOW);
     server.put("/bucket/key", "x".repeat(5000)).await.expect(200, "");
     assert_slow_down(&server.get("/bucket/key").await);
@@ -71,7 +71,7 @@ async fn transfers_beyond_the_limit_are_slowed_and_succeed() {
         requests: Some(8),
         bytes: Some(2 << 20),
     };
-    server.api.store().limit_key(KEY, rate);
+    server.store.limit_key(KEY, rate);
     let (start, body) = (Instant::now(), "x".repeat(256 << 10));
     let transfer = async |number: u32| {
         let path = format!("/bucket/{number}");

@@ -87,13 +87,13 @@ impl Sse {
 
 async fn start() -> Server {
     let server = Server::start().await;
-    server.api.store().rotate("photos");
+    server.store.rotate("photos");
     server
 }
 
 fn stored(server: &Server, key: &str) -> Vec<u8> {
     let key = ObjectKey::parse(key).unwrap();
-    let stored = server.api.store().stored(&BucketName::parse("bucket").unwrap(), &key);
+    let stored = server.store.stored(&BucketName::parse("bucket").unwrap(), &key);
     stored.unwrap()
 }
 
@@ -331,7 +331,7 @@ async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
         ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;
-    server.api.store().rotate("photos");
+    server.store.rotate("photos");
     server.put("/bucket", "").await.expect(200, "");
     Sse::Kms.assert_headers(&server.put("/bucket/key", "hello").await);
     assert_eq!(
@@ -352,8 +352,8 @@ async fn old_objects_stay_readable_when_keys_are_rotated() {
             .await
             .expect(200, "");
         let before = stored(&server, "old");
-        server.api.store().rotate("default");
-        server.api.store().rotate("photos");
+        server.store.rotate("default");
+        server.store.rotate("photos");
         assert_eq!(server.get("/bucket/old").await.text(), "old");
         sse.write("PUT", "/bucket/new")
             .body("new")

@@ -276,7 +276,7 @@ async fn website_does_not_serve_objects_denied_to_anonymous_users() {
 #[tokio::test]
 async fn public_access_block_disables_the_website() {
     let site = Site::start(INDEX).await;
-    let store = site.server.api.store();
+    let store = &*site.server.store;
     let counts_as_public = async || {
         let bucket = store.bucket(&BucketName::parse("bucket").unwrap()).await.unwrap();
         is_public(&bucket, &store.settings(&bucket).await.unwrap())

@@ -2,8 +2,7 @@
 
 use trellis_s3api::object::Metadata;
 use trellis_s3api::store::annotations::AnnotationDirective;
-use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore};
-use trellis_store::OpenObject;
+use trellis_s3api::store::{CopyObject, GetObject, ObjectStore, Reader};
 
 use super::encryption::unlock;
 use super::session::{ObjectPath, Session, key, write_condition};
@@ -35,11 +34,15 @@ impl Session {
     }
 
     /// Opens the source of a copy.
-    pub(crate) async fn open(&self, node: usize, from: &ObjectPath) -> Option<OpenObject> {
+    pub(crate) async fn open(&self, node: usize, from: &ObjectPath) -> Option<Reader> {
         let (bucket, key) = (from.bucket.clone(), key(from));
         let opened = self
             .send(node, |store| async move {
-                unlock(&store, store.get_object(&bucket, &key).await?).await
+                unlock(
+                    &store,
+                    store.get_object(GetObject::current(&bucket, &key)).await.result?,
+                )
+                .await
             })
             .await;
         match opened {
@@ -52,7 +55,7 @@ impl Session {
     pub(crate) async fn copy_opened(
         &self,
         node: usize,
-        source: OpenObject,
+        source: Reader,
         to: &ObjectPath,
         condition: Condition,
     ) -> Outcome {
@@ -68,7 +71,10 @@ impl Session {
         };
         let response = self
             .send(node, |store| async move {
-                store.copy_object(&origin, source, &bucket, &key, copy).await
+                store
+                    .copy_object(&origin, source, &bucket, &key, copy)
+                    .await
+                    .map(|written| written.info)
             })
             .await;
         let outcome = self.write_outcome(response, &condition);

@@ -5,8 +5,8 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, KeyRing, Method, Seal, UnsealError, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectInfo};
-use trellis_s3api::store::ObjectReader;
-use trellis_store::{ClusterStore, OpenObject};
+use trellis_s3api::store::Reader;
+use trellis_store::ClusterStore;
 
 use super::session::Session;
 use crate::simulation::Feature;
@@ -27,7 +27,7 @@ impl Encryption {
         }
         let cluster_key = store.cluster_key(DEFAULT_KEY, None).await?;
         let cluster_key = cluster_key.ok_or_else(|| StoreError::Internal("there is no default key".to_owned()))?;
-        let (seal, key) = Seal::with_scheme(store, store.scheme().await, Method::Cluster, &cluster_key);
+        let (seal, key) = Seal::new(store, store.scheme(), Method::Cluster, &cluster_key);
         metadata.beside.extend(seal.to_internal_metadata());
         Ok(Some(key))
     }
@@ -49,9 +49,9 @@ impl Session {
 }
 
 /// Makes a reader decrypt its object, if that is encrypted.
-pub(crate) async fn unlock(store: &ClusterStore, mut reader: OpenObject) -> Result<OpenObject, StoreError> {
+pub(crate) async fn unlock(store: &ClusterStore, mut reader: Reader) -> Result<Reader, StoreError> {
     if let Some(seal) = Seal::from_metadata(&reader.info().metadata).map_err(store_error)? {
-        reader.try_unlock(seal.open(store, None).await.map_err(store_error)?)?;
+        reader.unlock(seal.open(store, None).await.map_err(store_error)?)?;
     }
     Ok(reader)
 }

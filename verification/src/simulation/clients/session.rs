@@ -13,8 +13,9 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::store::scan::{ListedObject, Scan};
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
-use trellis_store::{ClusterStore, OpenObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject, Reader};
+use trellis_store::ClusterStore;
 
 use super::encryption::unlock;
 use crate::history::{Action, Condition, Entry, Outcome};
@@ -106,6 +107,7 @@ impl Session {
         Origin {
             caller: caller(),
             invocation,
+            request: None,
         }
     }
 
@@ -115,7 +117,11 @@ impl Session {
         let (bucket, key) = (path.bucket.clone(), key(path));
         let response = self
             .send(node, |store| async move {
-                download(&store, store.get_object(&bucket, &key).await?).await
+                download(
+                    &store,
+                    store.get_object(GetObject::current(&bucket, &key)).await.result?,
+                )
+                .await
             })
             .await;
         let outcome = self.read_outcome(response.map(|(info, bytes)| {
@@ -202,11 +208,15 @@ impl Session {
         let mut put = PutObject {
             metadata: Metadata::default(),
             condition,
+            is_form: false,
         };
         self.send(node, |store| async move {
             let body_key = encryption.seal(&store, &mut put.metadata).await?;
             let body = Body::from_stream(stream_of(chunks), size as u64).encrypted(body_key.as_ref());
-            store.put_object(&origin, &bucket, &key, put, body).await
+            store
+                .put_object(&origin, &bucket, &key, put, body)
+                .await
+                .map(|written| written.info)
         })
         .await
     }
@@ -251,7 +261,10 @@ impl Session {
         let precondition = write_condition(&condition);
         let response = self
             .send(node, |store| async move {
-                store.delete_object(&origin, &bucket, &key, precondition).await
+                store
+                    .delete_object(&origin, &bucket, &key, DeleteObject::current(precondition))
+                    .await
+                    .map(drop)
             })
             .await;
         let outcome = self.write_outcome(response, &condition);
@@ -430,7 +443,7 @@ impl<T> Response<T> {
     }
 }
 
-pub(crate) async fn download(store: &ClusterStore, reader: OpenObject) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
+pub(crate) async fn download(store: &ClusterStore, reader: Reader) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
     let reader = unlock(store, reader).await?;
     let (info, mut bytes) = (reader.info().clone(), Vec::new());
     let mut stream = reader.read(0..info.size);

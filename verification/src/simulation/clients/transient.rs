@@ -83,10 +83,9 @@ impl Session {
         let call = self.world.journal.now();
         let (parsed_name, origin) = (bucket_name(name), self.origin(None));
         let response = self
-            .send(
-                node,
-                |store| async move { store.create_bucket(&origin, &parsed_name).await },
-            )
+            .send(node, |store| async move {
+                store.create_bucket(&origin, &parsed_name, None).await
+            })
             .await;
         let outcome = match response {
             Response::Received(Ok(bucket)) => {
@@ -209,7 +208,7 @@ impl Session {
     pub(crate) async fn list_buckets(&self, node: usize) {
         let call = self.world.journal.now();
         let Response::Received(Ok(listed)) = self
-            .send(node, |store| async move { store.list_buckets(&caller()).await })
+            .send(node, |store| async move { store.buckets_of(&caller()).await })
             .await
         else {
             return;

@@ -11,7 +11,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, ObjectInfo};
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
-use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
 
 use super::session::{ObjectPath, Session, Size, key, write_condition};
 use crate::history::{Action, Condition, Outcome};
@@ -285,8 +285,14 @@ impl Session {
         };
         self.send(node, |store| async move {
             store
-                .complete_upload(&origin, &bucket, &key, &upload, completion, precondition)
+                .complete_upload(
+                    &origin,
+                    &bucket,
+                    &key,
+                    CompleteUpload::new(&upload, completion, precondition),
+                )
                 .await
+                .map(|written| written.info)
         })
         .await
     }

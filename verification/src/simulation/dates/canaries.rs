@@ -18,8 +18,10 @@ use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
-use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
-use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{
+    CompleteUpload, GetObject, NewUpload, ObjectAddress, ObjectStore, Origin, PartTarget, PutObject,
+};
 use trellis_store::ClusterStore;
 
 use super::{CANARY_WRITER, WRITE_ATTEMPTS, fail_early_deletion};
@@ -167,7 +169,9 @@ impl Canaries {
             ..DeleteObject::default()
         };
         let response = self.session.send(self.any_node(), |store| async move {
-            store.delete(&origin(), &canary.bucket, &canary.key, delete).await
+            store
+                .delete_object(&origin(), &canary.bucket, &canary.key, delete)
+                .await
         });
         // If the deletion succeeds, the final check reports the missing version.
         if let Response::Received(Err(StoreError::ObjectLocked)) = response.await {
@@ -231,7 +235,10 @@ impl Kind {
 impl Canary {
     async fn put(&self, store: &ClusterStore, put: PutObject) -> Result<ObjectInfo, StoreError> {
         let body = Body::from_bytes(self.body.clone());
-        store.put_object(&origin(), &self.bucket, &self.key, put, body).await
+        store
+            .put_object(&origin(), &self.bucket, &self.key, put, body)
+            .await
+            .map(|written| written.info)
     }
 
     async fn write(mut self, store: ClusterStore, now_ms: u64) -> Result<Self, StoreError> {
@@ -287,25 +294,32 @@ impl Canary {
             };
             let complete = || {
                 let completion = completion.clone();
-                store.complete_upload(&origin, bucket, key, upload, completion, WriteCondition::none())
+                store.complete_upload(
+                    &origin,
+                    bucket,
+                    key,
+                    CompleteUpload::new(upload, completion, WriteCondition::none()),
+                )
             };
             if complete().await.is_err() {
                 complete().await?;
             }
         }
         let object = match &self.version {
-            Some(version) => store.get_version(bucket, ObjectVersion { key, version }).await?,
-            None => store.get_object(bucket, key).await?,
+            Some(version) => {
+                store
+                    .get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version)))
+                    .await
+                    .result?
+            }
+            None => store.get_object(GetObject::current(bucket, key)).await.result?,
         };
         Ok(download(&store, object).await?.1)
     }
 }
 
 pub(super) fn origin() -> Origin {
-    Origin {
-        caller: caller(),
-        invocation: None,
-    }
+    Origin::new(caller())
 }
 
 fn lifecycle(actions: &str) -> (Setting, Option<String>) {
@@ -320,7 +334,7 @@ async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Opti
         // If nodes do not retry conflicting writes (`WriteMode::Strict`), the outcome of a creation can be unknown
         // without any fault.
         for _ in 0..WRITE_ATTEMPTS {
-            if store.create_bucket(&origin(), &name).await.is_ok() {
+            if store.create_bucket(&origin(), &name, None).await.is_ok() {
                 break;
             }
         }

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use trellis_s3api::body::{Body, stream_of};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{GetObject, ObjectStore, PutObject};
 
 use super::canaries::{Canaries, origin};
 use super::fail_early_deletion;
@@ -80,7 +80,11 @@ impl SlowPut {
             Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
         let read = world.cluster.send(self.node, None, |store| async move {
-            download(&store, store.get_object(&bucket, &key()).await?).await
+            download(
+                &store,
+                store.get_object(GetObject::current(&bucket, &key())).await.result?,
+            )
+            .await
         });
         match read.await {
             Response::Received(Ok((_, bytes))) if bytes == self.body => {

@@ -15,7 +15,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{Metadata, Timestamp};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectStore, PartTarget};
 use trellis_store::ClusterStore;
 
 use crate::simulation::config::forced::Choice;
@@ -170,7 +170,12 @@ impl TrackedKey {
     async fn copy(&mut self, world: &World, source: &Key) -> Result<Option<VersionId>, String> {
         let node = world.running_node();
         let (bucket, key) = (source.bucket.name.clone(), source.object_key());
-        let open = |store: ClusterStore| async move { store.get_object(&store.bucket(&bucket).await?, &key).await };
+        let open = |store: ClusterStore| async move {
+            store
+                .get_object(GetObject::current(&store.bucket(&bucket).await?, &key))
+                .await
+                .result
+        };
         let opened = send(world, node, open).await?;
         let version = VersionId::from_metadata(&opened.info().metadata);
         let mut writes = source.writes.iter();
@@ -186,7 +191,10 @@ impl TrackedKey {
         };
         let copy = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;
-            store.copy_object(&origin(), opened, &bucket, &key, request).await
+            store
+                .copy_object(&origin(), opened, &bucket, &key, request)
+                .await
+                .map(|written| written.info)
         };
         let result = send(world, node, copy).await;
         self.record(result.map(|info| Write::of(body.clone(), &info)), body)?;
@@ -284,6 +292,13 @@ async fn upload(store: ClusterStore, key: Key, body: Bytes) -> Result<Write, Sto
             checksum: None,
         });
     }
-    let info = (store.complete_upload(&origin, &bucket, &key, &upload, completion, WriteCondition::default())).await?;
+    let info = (store.complete_upload(
+        &origin,
+        &bucket,
+        &key,
+        CompleteUpload::new(&upload, completion, WriteCondition::default()),
+    ))
+    .await?
+    .info;
     Ok(Write::of(body, &info))
 }

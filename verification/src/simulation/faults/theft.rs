@@ -86,7 +86,12 @@ impl Theft {
         self.attack(world).await;
         for key in self.keys.take() {
             let (node, id) = (world.sim.below(cluster.len()), key.id.clone());
-            let lookup = cluster.send(node, None, |store| async move { store.credential(&id).await });
+            let lookup = cluster.send(node, None, |store| async move {
+                store
+                    .signer(&id)
+                    .await
+                    .map(|signer| signer.map(|signer| signer.credential))
+            });
             match lookup.await {
                 Response::Received(Ok(Some(credential))) if credential.secret.0 == key.secret.0 => {
                     world.counters.count("rotation: an access key was decrypted");

@@ -6,8 +6,9 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{
-    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage, Tombstones,
 };
+use trellis_s3api_testing::changes::{RangeChanges, all_changes};
 use trellis_store::ClusterStore;
 
 use crate::k2v::{Backend, Failure};
@@ -76,8 +77,12 @@ impl Backend for SimulatedBackend<'_> {
     }
 
     async fn read_range(&self, partition: String, range: KeyRange, limit: usize) -> Result<RangePage<Item>, Failure> {
-        self.send(move |store, bucket| async move { store.read_items(&bucket, &partition, &range, limit).await })
-            .await
+        self.send(move |store, bucket| async move {
+            store
+                .read_items(&bucket, &partition, &range, limit, Tombstones::Include)
+                .await
+        })
+        .await
     }
 
     async fn read_index(&self, range: KeyRange, limit: usize) -> Result<RangePage<PartitionCounts>, Failure> {
@@ -98,9 +103,7 @@ impl Backend for SimulatedBackend<'_> {
         timeout: Duration,
     ) -> Result<Option<RangeChanges>, Failure> {
         self.send(move |store, bucket| async move {
-            store
-                .poll_range(&bucket, &partition, &range, marker.as_deref(), timeout)
-                .await
+            all_changes(store.poll_range(&bucket, &partition, &range, marker.as_deref(), timeout)).await
         })
         .await
     }

@@ -26,7 +26,7 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
         let name = bucket_name(&format!("race-{number}"));
         let origin = session.origin(None);
         let created = session.send(random_node(world), |store| async move {
-            store.create_bucket(&origin, &name).await
+            store.create_bucket(&origin, &name, None).await
         });
         if let Response::Received(Ok(bucket)) = created.await {
             race(&session, &bucket).await;

@@ -16,8 +16,8 @@ use trellis_s3api::object::{ObjectInfo, ObjectKey, Timestamp};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
 use trellis_s3api::store::scan::UploadBound;
-use trellis_s3api::store::versions::{DeleteObject, ObjectVersion, list_versions};
-use trellis_s3api::store::{ObjectStore, Origin, PutObject};
+use trellis_s3api::store::versions::{DeleteObject, list_versions};
+use trellis_s3api::store::{GetObject, ObjectAddress, ObjectStore, Origin, PutObject};
 use trellis_store::ClusterStore;
 
 use super::Loss;
@@ -86,10 +86,7 @@ impl Kind {
 }
 
 pub(crate) fn origin() -> Origin {
-    Origin {
-        caller: caller(),
-        invocation: None,
-    }
+    Origin::new(caller())
 }
 
 /// Sends a request through a node.
@@ -235,7 +232,7 @@ impl Key {
         };
         lock.write_to(&mut put.metadata);
         let (key, content) = (self.object_key(), Body::from_bytes(body.clone()));
-        let info = store.put_object(&origin(), &bucket, &key, put, content).await?;
+        let info = store.put_object(&origin(), &bucket, &key, put, content).await?.info;
         Ok(Write::of(body, &info))
     }
 
@@ -250,8 +247,13 @@ impl Key {
             return Ok(item.and_then(|item| item.values.into_iter().flatten().next()));
         }
         let opened = match &version {
-            Some(version) => store.get_version(&bucket, ObjectVersion { key, version }).await,
-            None => store.get_object(&bucket, key).await,
+            Some(version) => {
+                store
+                    .get_object(GetObject::new(ObjectAddress::by_id(&bucket, key, version)))
+                    .await
+                    .result
+            }
+            None => store.get_object(GetObject::current(&bucket, key)).await.result,
         };
         match opened {
             Err(StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }) => Ok(None),
@@ -292,7 +294,7 @@ impl Key {
             ..DeleteObject::default()
         };
         store
-            .delete(&origin(), &self.bucket, &self.object_key(), delete)
+            .delete_object(&origin(), &self.bucket, &self.object_key(), delete)
             .await?;
         Ok(())
     }

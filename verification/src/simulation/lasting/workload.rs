@@ -176,7 +176,7 @@ impl<'a> Workload<'a> {
 pub(crate) async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInfo, String> {
     let name = BucketName::parse(&format!("{kind:?}").to_lowercase()).expect("the name is valid");
     let create = |store: ClusterStore| async move {
-        let bucket = store.create_bucket(&origin(), &name).await?;
+        let bucket = store.create_bucket(&origin(), &name, None).await?;
         if kind.has_versions() {
             let change = SettingsChange::from([(Setting::Versioning, Versioning::Enabled.document())]);
             store.change_settings(&origin(), &bucket, change).await?;

@@ -176,7 +176,7 @@ impl Operator<'_> {
         };
         let request = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;
-            store.delete(&origin(), &bucket, &object, delete).await.map(drop)
+            store.delete_object(&origin(), &bucket, &object, delete).await.map(drop)
         };
         let outcome = send(self.world, self.console().0, request).await;
         self.log(format!(

@@ -150,11 +150,9 @@ async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
         let (origin, parsed_name) = (session.origin(None), bucket_name(name));
         let create = |store: ClusterStore| async move {
             match kind {
-                Kind::Unversioned | Kind::Versioned => store.create_bucket(&origin, &parsed_name).await,
+                Kind::Unversioned | Kind::Versioned => store.create_bucket(&origin, &parsed_name, None).await,
                 Kind::ContentAddressed(addressing) => {
-                    store
-                        .create_content_addressed_bucket(&origin, &parsed_name, addressing)
-                        .await
+                    store.create_bucket(&origin, &parsed_name, Some(addressing)).await
                 }
             }
         };

@@ -11,8 +11,9 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
-use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline, with_write_token};
-use trellis_s3api::store::{ObjectStore, Origin, PutObject};
+use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{GetObject, HeadObject, ObjectAddress, ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
 use trellis_store::ClusterStore;
 
@@ -88,6 +89,7 @@ impl Requester {
         let mut put = PutObject {
             metadata: search::metadata(&self.workload, &value),
             condition: write_condition(&condition),
+            is_form: false,
         };
         let response = self.write(node, path, |request| async move {
             let body_key = encryption.seal(&request.store, &mut put.metadata).await?;
@@ -96,6 +98,7 @@ impl Requester {
                 .store
                 .put_object(&request.origin, &request.bucket, &request.key, put, body)
                 .await
+                .map(|written| (written.info, written.token))
         });
         let (response, token) = response.await;
         let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
@@ -108,8 +111,14 @@ impl Requester {
         let response = self.write(node, path, |request| async move {
             request
                 .store
-                .delete_object(&request.origin, &request.bucket, &request.key, precondition)
+                .delete_object(
+                    &request.origin,
+                    &request.bucket,
+                    &request.key,
+                    DeleteObject::current(precondition),
+                )
                 .await
+                .map(|deletion| ((), deletion.token))
         });
         let (response, token) = response.await;
         let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
@@ -125,8 +134,13 @@ impl Requester {
         let response = self.write(node, path, |request| async move {
             request
                 .store
-                .change_beside(&request.origin, &request.bucket, &request.key, change)
+                .change_internal_metadata(
+                    &request.origin,
+                    ObjectAddress::current(&request.bucket, &request.key),
+                    change,
+                )
                 .await
+                .map(|written| (written.info, written.token))
         });
         let (response, token) = response.await;
         let outcome = match response {
@@ -293,13 +307,15 @@ impl Requester {
     ) -> (Response<T>, Option<SessionToken>)
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+        F: Future<Output = Result<(T, SessionToken), StoreError>> + Send + 'static,
     {
-        let response = self
-            .send(node, path, None, |request| with_write_token(work(request)))
-            .await;
+        let response = self.send(node, path, None, work).await;
         let mut received = None;
-        let response = response.and_then(|(result, token)| result.inspect(|_| received = Some(token)));
+        let response = response.and_then(|result| {
+            let (output, token) = result?;
+            received = Some(token);
+            Ok(output)
+        });
         (response, received)
     }
 
@@ -356,13 +372,13 @@ async fn observe(request: Request, guarantee: Guarantee, is_head: bool) -> Obser
     let (result, token, staleness) = if is_head {
         let head = request
             .store
-            .head_object_with(&request.bucket, &request.key, None, guarantee)
+            .head_object(HeadObject::current(&request.bucket, &request.key).with_guarantee(Some(guarantee)))
             .await;
         (head.result.map(|info| (info, None)), head.token, head.staleness)
     } else {
         let get = request
             .store
-            .get_object_with(&request.bucket, &request.key, guarantee)
+            .get_object(GetObject::current(&request.bucket, &request.key).with_guarantee(Some(guarantee)))
             .await;
         let result = match get.result {
             Ok(reader) => download(&request.store, reader)

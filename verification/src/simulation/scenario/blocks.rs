@@ -136,8 +136,7 @@ impl Blocks {
         for copier in copiers {
             let opened = inspector.open(*copier, &source).await;
             let opened = opened.ok_or("the source was not found")?;
-            self.client_requests
-                .insert(*copier, ClientRequest::Copy(Box::new(opened)));
+            self.client_requests.insert(*copier, ClientRequest::Copy(opened));
         }
         inspector.delete(last, &source, Condition::Always).await;
         let version = self.reference(last)?.version;

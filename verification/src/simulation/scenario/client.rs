@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trellis_s3api::store::Reader;
 use trellis_spec::layout::Layout;
-use trellis_store::OpenObject;
 
 use super::election;
 use super::gc::Inquiry;
@@ -19,7 +19,7 @@ pub(super) enum ClientRequest {
     List,
     RemoveBucket,
     /// Copies an object that was opened earlier.
-    Copy(Box<OpenObject>),
+    Copy(Reader),
     /// The collector checks whether a version is dead, that is, can never be read again.
     Inquiry(Inquiry),
     /// An operator proposes this as the next layout.
@@ -57,7 +57,7 @@ impl Client {
                 session.list(node, &start, "", PAGE_KEYS_MAX).await
             }
             ClientRequest::RemoveBucket => session.remove_bucket(node, &path.bucket).await,
-            ClientRequest::Copy(source) => session.copy_opened(node, *source, &path, Condition::Always).await,
+            ClientRequest::Copy(source) => session.copy_opened(node, source, &path, Condition::Always).await,
             ClientRequest::Inquiry(inquiry) => inquiry.send(&session.world.cluster, node).await,
             ClientRequest::Election(candidate) => election::propose(&session.world.cluster, node, *candidate).await,
             ClientRequest::Nothing => Outcome::Failed {

@@ -126,7 +126,7 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
     while let Some(from) = next {
         let (prefix, limit) = (String::new(), 1000);
         let page = store
-            .scan_versions(&bucket, VersionScan { prefix, from, limit })
+            .scan_versions(&bucket, VersionScan::new(prefix, from, limit))
             .await?;
         for version in page.entries {
             listed.0 += 1;

@@ -91,11 +91,7 @@ impl Requester {
         let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(node);
         while let Some(from) = next {
             let start = self.log.now();
-            let scan = VersionScan {
-                prefix: prefix.to_owned(),
-                from: from.clone(),
-                limit,
-            };
+            let scan = VersionScan::new(prefix.to_owned(), from.clone(), limit);
             let page = self.send(nodes.next()?, paths.first()?, |request| async move {
                 let page = request.store.scan_versions(&request.bucket, scan).await?;
                 require_metadata(page.entries.iter().filter_map(|entry| entry.object.as_ref())).map(|()| page)

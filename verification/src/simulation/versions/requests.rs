@@ -11,8 +11,8 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::Guarantee;
 use trellis_s3api::store::multipart::Completion;
-use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
-use trellis_s3api::store::{ObjectStore, Origin, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{CompleteUpload, GetObject, ObjectAddress, ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
 use trellis_store::ClusterStore;
 
@@ -150,6 +150,7 @@ impl Requester {
         let mut put = PutObject {
             metadata: Metadata::default(),
             condition: write_condition(&condition),
+            is_form: false,
         };
         attributes.lock.write_to(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));
@@ -161,6 +162,7 @@ impl Requester {
                 .store
                 .put_object(&request.origin, &request.bucket, &request.key, put, body)
                 .await
+                .map(|written| written.info)
         });
         let result = result.await.map(written_outcome);
         self.record_write(path, start, Source::Upload(etag, attributes), condition, result)
@@ -184,11 +186,9 @@ impl Requester {
                     &request.origin,
                     &request.bucket,
                     &request.key,
-                    &upload,
-                    completion,
-                    precondition,
+                    CompleteUpload::new(&upload, completion, precondition),
                 );
-                completed.await
+                completed.await.map(|written| written.info)
             });
             let attempt_result = attempt_result.await.map(written_outcome);
             if number == 0 || attempt_result.is_ok() {
@@ -220,7 +220,7 @@ impl Requester {
         let result = self.send(node, path, |request| async move {
             request
                 .store
-                .delete(&request.origin, &request.bucket, &request.key, delete)
+                .delete_object(&request.origin, &request.bucket, &request.key, delete)
                 .await
         });
         let result = result.await.map(|deletion| match deletion.version {
@@ -238,8 +238,7 @@ impl Requester {
                 .store
                 .restore_version(
                     &request.origin,
-                    &request.bucket,
-                    ObjectVersion { key, version },
+                    ObjectAddress::by_id(&request.bucket, key, version),
                     precondition,
                 )
                 .await
@@ -258,8 +257,13 @@ impl Requester {
         let result = self.send(node, path, |request| async move {
             let Request { store, bucket, key, .. } = &request;
             let reader = match &id.map(version_id) {
-                Some(version) => store.get_version(bucket, ObjectVersion { key, version }).await?,
-                None => store.get_object(bucket, key).await?,
+                Some(version) => {
+                    store
+                        .get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version)))
+                        .await
+                        .result?
+                }
+                None => store.get_object(GetObject::current(bucket, key)).await.result?,
             };
             download(store, reader).await
         });
@@ -276,7 +280,7 @@ impl Requester {
         let response = self.send(node, path, |request| async move {
             let read = request
                 .store
-                .get_object_with(&request.bucket, &request.key, Guarantee::Bounded)
+                .get_object(GetObject::current(&request.bucket, &request.key).with_guarantee(Some(Guarantee::Bounded)))
                 .await;
             Ok((
                 async { download(&request.store, read.result?).await }.await,
@@ -319,7 +323,7 @@ impl Requester {
         let result = self.send(node, path, |request| async move {
             request
                 .store
-                .delete(&request.origin, &request.bucket, &request.key, delete)
+                .delete_object(&request.origin, &request.bucket, &request.key, delete)
                 .await
         });
         let result = result.await.map(|_| Outcome::Done);
@@ -332,8 +336,13 @@ impl Requester {
             let (key, version) = (&request.key, &version_id(id));
             request
                 .store
-                .change_version_beside(&request.origin, &request.bucket, ObjectVersion { key, version }, change)
+                .change_internal_metadata(
+                    &request.origin,
+                    ObjectAddress::by_id(&request.bucket, key, version),
+                    change,
+                )
                 .await
+                .map(|written| written.info)
         });
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::SetTags(id, tags), result)
@@ -346,9 +355,7 @@ impl Requester {
                 .store
                 .change_lock(
                     &request.origin,
-                    &request.bucket,
-                    &request.key,
-                    Some(&version_id(id)),
+                    ObjectAddress::by_id(&request.bucket, &request.key, &version_id(id)),
                     change,
                 )
                 .await

@@ -5,9 +5,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::consistency::Consistency;
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::{ObjectStore, Origin};
 
-use super::origin_of;
 use crate::api::buckets;
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -22,7 +21,7 @@ pub(crate) async fn set(
         .check()
         .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
     let store = context.store();
-    let origin = origin_of(bucket.owner.clone());
+    let origin = Origin::new(bucket.owner.clone());
     let change = consistency.change(&*store.settings_uncached(bucket).await?);
     store.change_settings(&origin, bucket, change).await?;
     buckets::show(context, bucket).await

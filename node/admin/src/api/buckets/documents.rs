@@ -11,9 +11,8 @@ use trellis_s3api::front::document::Kind;
 use trellis_s3api::settings::SettingsChange;
 use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
 use trellis_s3api::settings::exposure::rejects_public_policies;
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::{ObjectStore, Origin};
 
-use super::origin_of;
 use crate::api::to_json;
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -132,7 +131,7 @@ pub(crate) async fn set(
                 .map_err(|error| admin_error(error.status, format!("{}: {error}", kind.setting().name())))?,
         );
     }
-    let origin = origin_of(bucket.owner.clone());
+    let origin = Origin::new(bucket.owner.clone());
     store.change_settings(&origin, bucket, change).await?;
     show(context, bucket).await
 }

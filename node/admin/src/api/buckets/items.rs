@@ -11,7 +11,7 @@ use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
-use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_store::ClusterStore;
 
 use crate::api::actor::Actor;
@@ -125,7 +125,9 @@ async fn delete_in_partition_key(
         start: sort_key,
         ..KeyRange::default()
     };
-    let page = store.read_items(bucket, &partition_key, &range, PAGE_ITEMS).await?;
+    let page = store
+        .read_items(bucket, &partition_key, &range, PAGE_ITEMS, Tombstones::Include)
+        .await?;
     let mut tombstones = Vec::new();
     for (sort, item) in page.entries {
         if item.is_live() {

@@ -39,14 +39,6 @@ use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
 
-/// The origin of a request that is made on behalf of `caller`, and that no client retries.
-fn origin_of(caller: AccessKey) -> Origin {
-    Origin {
-        caller,
-        invocation: None,
-    }
-}
-
 /// The names of access keys, by ID.
 struct KeyNames(BTreeMap<String, String>);
 
@@ -252,23 +244,19 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
     let keys = context.store().list_keys().await?;
     let owner = key_names::find(&keys, &request.owner, None)?;
     owner.require_independent()?;
-    let origin = origin_of(AccessKey(owner.id.clone()));
+    let origin = Origin::new(AccessKey(owner.id.clone()));
     let store = context.store();
-    let (created, settings) = if request.content_addressed {
-        let addressing = ContentAddressing {
-            allow_delete: request.allow_delete,
-        };
-        let created = store.create_content_addressed_bucket(&origin, &name, addressing).await;
-        (created, addressing.settings())
-    } else {
-        (store.create_bucket(&origin, &name).await, Settings::default())
-    };
-    Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys.iter()))))
+    let addressing = request.content_addressed.then_some(ContentAddressing {
+        allow_delete: request.allow_delete,
+    });
+    let created = store.create_bucket(&origin, &name, addressing).await?;
+    let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
+    Ok(to_json(&summary(created, &settings, &KeyNames::new(keys.iter()))))
 }
 
 pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    let origin = origin_of(bucket.owner.clone());
+    let origin = Origin::new(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
     if deleted == Err(StoreError::BucketNotEmpty)
         && context.store().settings_uncached(&bucket).await?.forbids_deletion()

@@ -17,17 +17,16 @@ use serde::{Deserialize, Serialize};
 use trellis_env::{CollectTree, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{ObjectKey, hex};
 use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_s3api::store::items::{ItemStore, KeyRange};
 use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::ClusterStore;
 
-use super::origin_of;
 use crate::api::actor::Actor;
 use crate::api::{parse_body, to_json};
 use crate::error::{AdminError, admin_error};
@@ -80,7 +79,7 @@ pub(crate) async fn purge(
     if !settings.forbids_deletion() {
         return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
     }
-    let origin = origin_of(bucket.owner.clone());
+    let origin = Origin::new(bucket.owner.clone());
     store.require_reconciled().await?;
     require_no_items(store, bucket).await?;
     if cursor.is_none() {
@@ -123,8 +122,9 @@ async fn delete_page(
     let objects = keys.len() as u64;
     let delete = |key| async move {
         store
-            .delete_object(origin, bucket, &key, WriteCondition::default())
+            .delete_object(origin, bucket, &key, DeleteObject::default())
             .await
+            .map(drop)
     };
     let deletes = stream::iter(keys).map(delete).buffer_unordered(CONCURRENT_DELETES);
     deletes.try_collect::<()>().await?;

@@ -10,10 +10,9 @@ use trellis_s3api::object::lock::Mode;
 use trellis_s3api::settings::access::policy_warnings;
 use trellis_s3api::settings::versioning::{self as s3, Period, RETENTION_MAX_DAYS, RETENTION_MAX_YEARS, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::RestoreRequest;
 
-use super::origin_of;
 use crate::api::to_json;
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -201,7 +200,7 @@ pub(crate) async fn set_lock(
 
 async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsChange) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let origin = origin_of(bucket.owner.clone());
+    let origin = Origin::new(bucket.owner.clone());
     store.change_settings(&origin, bucket, change).await?;
     let settings = store.settings_uncached(bucket).await?;
     Ok(to_json(&VersioningReport {

@@ -259,12 +259,8 @@ impl AccessKeys {
 
     /// The keys with this name in the namespace of `bucket` or, if there are none, in the global namespace.
     #[boxed]
-    pub(crate) async fn find_named(
-        &self,
-        bucket: Option<&BucketInfo>,
-        name: &str,
-    ) -> Result<Vec<AccessKey>, StoreError> {
-        let bucket_id = bucket.map(|bucket| hex(&bucket.id.0)).unwrap_or_default();
+    pub(crate) async fn find_named(&self, bucket: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
+        let bucket_id = hex(&bucket.id.0);
         let mut keys: Vec<KeySummary> = self.key_rows().await?.into_iter().map(summary).collect();
         match keys.iter().any(|key| key.has_name_in(&bucket_id, name)) {
             true => keys.retain(|key| key.has_name_in(&bucket_id, name)),

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use async_trait::async_trait;
 use trellis_s3api::encryption::{BodyKey, ClusterKey, KeyRing, Scheme};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
@@ -10,13 +11,14 @@ use trellis_s3api::store::{ByteStream, ObjectReader};
 use crate::ClusterStore;
 use crate::data::object::OpenObject;
 
+#[async_trait]
 impl KeyRing for ClusterStore {
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
-        self.encryption_keys.cluster_key(name, version).await
+        self.encryption_keys.key_version(name, version).await
     }
 
-    async fn scheme(&self) -> Scheme {
-        self.encryption_keys.scheme().await
+    fn scheme(&self) -> Scheme {
+        self.encryption_keys.scheme()
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
@@ -29,16 +31,11 @@ impl ObjectReader for OpenObject {
         self.object_info()
     }
 
-    fn unlock(&mut self, key: BodyKey) {
-        // The error can be ignored, because `read` then fails as well.
-        let _ = self.set_key(key);
-    }
-
-    fn try_unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
+    fn unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
         self.set_key(key)
     }
 
-    fn read(self, range: Range<u64>) -> ByteStream {
+    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         self.bytes(range)
     }
 }

@@ -5,23 +5,24 @@ mod encryption;
 use std::ops::Range;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use trellis_s3api::access::identity::{Attached, Signer};
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Credential, Delegation};
+use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Delegation};
 use trellis_s3api::encryption::CustomerKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::object::{condition::WriteCondition, lock::Bypass, lock::LockChange, version::VersionId};
-use trellis_s3api::reads::{Guarantee, Observed};
+use trellis_s3api::reads::Observed;
 use trellis_s3api::settings::{Settings, SettingsChange, consistency::ContentAddressing};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use trellis_s3api::store::multipart::{Completion, PartInfo};
+use trellis_s3api::store::multipart::PartInfo;
 use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use trellis_s3api::store::search::{Search, SearchPage};
-use trellis_s3api::store::versions::{DeleteObject, Deletion, ObjectVersion, TrackedPage, VersionPage, VersionScan};
+use trellis_s3api::store::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
 use trellis_s3api::store::{
-    CompleteUpload, CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, SessionError,
-    SessionSigner,
+    CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, ObjectStore, Origin, PartPage,
+    PartTarget, PutObject, Reader, SessionError, SessionSigner, Written,
 };
 
 use crate::ClusterStore;
@@ -29,19 +30,10 @@ use crate::common::cause::ChangeCause;
 use crate::data::object::locate::ObjectRef;
 use crate::data::object::{OpenObject, Writer};
 use crate::data::uploads::assembly::Request;
-use crate::data::versions::convert::{marker_before, stored_id};
+use crate::data::versions::convert::marker_before;
 
+#[async_trait]
 impl ObjectStore for ClusterStore {
-    type Reader = OpenObject;
-
-    fn supports_versioning(&self) -> bool {
-        true
-    }
-
-    async fn credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
-        Ok(self.access_keys.find_signer(key).await?.map(|signer| signer.credential))
-    }
-
     async fn signer(&self, key: &AccessKey) -> Result<Option<Signer>, StoreError> {
         self.access_keys.find_signer(key).await
     }
@@ -66,20 +58,12 @@ impl ObjectStore for ClusterStore {
         self.access_keys.has_key(key).await
     }
 
-    async fn keys_named(&self, name: &str) -> Result<Vec<AccessKey>, StoreError> {
-        self.access_keys.find_named(None, name).await
-    }
-
-    async fn list_buckets(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
-        self.buckets.buckets_of(caller).await
-    }
-
-    async fn list_buckets_page(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError> {
+    async fn list_buckets(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError> {
         self.buckets.buckets_page(caller, scan).await
     }
 
-    async fn keys_named_in(&self, bucket: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
-        self.access_keys.find_named(Some(bucket), name).await
+    async fn keys_named(&self, bucket: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
+        self.access_keys.find_named(bucket, name).await
     }
 
     async fn key_name(&self, key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError> {
@@ -90,17 +74,13 @@ impl ObjectStore for ClusterStore {
         self.access_keys.find_delegation(key).await
     }
 
-    async fn create_bucket(&self, origin: &Origin, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.buckets.new_bucket(origin, name, None).await
-    }
-
-    async fn create_content_addressed_bucket(
+    async fn create_bucket(
         &self,
         origin: &Origin,
         name: &BucketName,
-        addressing: ContentAddressing,
+        addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
-        self.buckets.new_bucket(origin, name, Some(addressing)).await
+        self.buckets.new_bucket(origin, name, addressing).await
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
@@ -121,8 +101,8 @@ impl ObjectStore for ClusterStore {
         self.buckets.may_have_items(bucket).await
     }
 
-    async fn lifecycle_day_ms(&self) -> Result<u64, StoreError> {
-        Ok(self.lifecycle.day_ms)
+    fn lifecycle_day_ms(&self) -> u64 {
+        self.lifecycle.day_ms
     }
 
     async fn delete_bucket(&self, _: &Origin, bucket: &BucketInfo) -> Result<(), StoreError> {
@@ -137,61 +117,6 @@ impl ObjectStore for ClusterStore {
         self.buckets.set(bucket, &change).await
     }
 
-    async fn change_beside(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        change: InternalMetadataChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        let current = ObjectRef::current(bucket, key);
-        self.objects.change_headers(current, &change).await
-    }
-
-    async fn put_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        put: PutAnnotation,
-        text: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        let object_ref = ObjectRef::current(bucket, key);
-        self.objects.annotate(object_ref, put, text, Bypass::None).await
-    }
-
-    async fn get_annotation(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-    ) -> Result<OpenObject, StoreError> {
-        let object_ref = ObjectRef::current(bucket, key);
-        self.objects.open_annotation(object_ref, name).await
-    }
-
-    async fn list_annotations(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        scan: AnnotationScan,
-    ) -> Result<AnnotationPage, StoreError> {
-        let object_ref = ObjectRef::current(bucket, key);
-        self.objects.annotations_page(object_ref, &scan).await
-    }
-
-    async fn delete_annotation(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        name: &AnnotationName,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        let (current, bypass) = (ObjectRef::current(bucket, key), Bypass::None);
-        self.objects.remove_annotation(current, name, &condition, bypass).await
-    }
-
     async fn put_object(
         &self,
         origin: &Origin,
@@ -199,77 +124,112 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         put: PutObject,
         body: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        let cause = ChangeCause::Put;
+    ) -> Result<Written, StoreError> {
+        let cause = if put.is_form {
+            ChangeCause::Post
+        } else {
+            ChangeCause::Put
+        };
         let upload = self.objects.upload(Writer { origin, cause }, bucket, key, put, body);
         upload.await
     }
 
-    async fn post_object(
+    async fn get_object(&self, get: GetObject<'_>) -> Observed<Reader> {
+        let object = match ObjectRef::parse(get.object) {
+            Ok(object) => object,
+            Err(error) => return Observed::linearizable(Err(error)),
+        };
+        let observed = match (object.id, get.guarantee) {
+            (None, Some(guarantee)) => self.objects.open_with(object.bucket, object.key, guarantee).await,
+            (None, None) if get.is_copy_source => Observed::linearizable(self.objects.open_source(object).await),
+            (None, None) | (Some(_), _) => Observed::linearizable(self.objects.open(object).await),
+        };
+        observed.map(OpenObject::into_reader)
+    }
+
+    async fn head_object(&self, head: HeadObject<'_>) -> Observed<ObjectInfo> {
+        let object = match ObjectRef::parse(head.object) {
+            Ok(object) => object,
+            Err(error) => return Observed::linearizable(Err(error)),
+        };
+        let result = match (object.id, head.guarantee) {
+            (None, Some(guarantee)) => return self.objects.head_with(object, head.customer_key, guarantee).await,
+            (None, None) if !head.needs_checksums => self.objects.head(object).await,
+            (None, None) | (Some(_), _) => self.objects.head_with_key(object, head.customer_key).await,
+        };
+        Observed::linearizable(result)
+    }
+
+    async fn restore_version(
         &self,
         origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        put: PutObject,
-        body: Body,
+        source: ObjectAddress<'_>,
+        condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let cause = ChangeCause::Post;
-        let upload = self.objects.upload(Writer { origin, cause }, bucket, key, put, body);
-        upload.await
+        let source = ObjectRef::parse(source)?;
+        self.objects.restore(origin, source, &condition).await
     }
 
-    async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
-        self.objects.open(ObjectRef::current(bucket, key)).await
-    }
-
-    async fn get_copy_source(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
-        self.objects.open_source(ObjectRef::current(bucket, key)).await
-    }
-
-    async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        self.objects.head(ObjectRef::current(bucket, key)).await
-    }
-
-    async fn head_object_with_key(
+    async fn change_internal_metadata(
         &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        customer_key: Option<&CustomerKey>,
+        origin: &Origin,
+        object: ObjectAddress<'_>,
+        change: InternalMetadataChange,
+    ) -> Result<Written, StoreError> {
+        let object = ObjectRef::parse(object)?;
+        self.objects.change_headers(origin, object, &change).await
+    }
+
+    async fn change_lock(
+        &self,
+        origin: &Origin,
+        object: ObjectAddress<'_>,
+        change: LockChange,
     ) -> Result<ObjectInfo, StoreError> {
-        let object_ref = ObjectRef::current(bucket, key);
-        self.objects.head_with_key(object_ref, customer_key).await
+        let object = ObjectRef::parse(object)?;
+        self.objects.change_lock(origin, object, change).await
     }
 
-    async fn get_object_with(&self, bucket: &BucketInfo, key: &ObjectKey, mode: Guarantee) -> Observed<OpenObject> {
-        self.objects.open_with(bucket, key, mode).await
-    }
-
-    async fn head_object_with(
+    async fn put_annotation(
         &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        customer_key: Option<&CustomerKey>,
-        mode: Guarantee,
-    ) -> Observed<ObjectInfo> {
-        let object_ref = ObjectRef::current(bucket, key);
-        self.objects.head_with(object_ref, customer_key, mode).await
+        origin: &Origin,
+        object: ObjectAddress<'_>,
+        put: PutAnnotation,
+        text: Body,
+        bypass: Bypass,
+    ) -> Result<ObjectInfo, StoreError> {
+        let object = ObjectRef::parse(object)?;
+        self.objects.annotate(origin, object, put, text, bypass).await
+    }
+
+    async fn get_annotation(&self, object: ObjectAddress<'_>, name: &AnnotationName) -> Result<Reader, StoreError> {
+        let text = self.objects.open_annotation(ObjectRef::parse(object)?, name).await?;
+        Ok(text.into_reader())
+    }
+
+    async fn list_annotations(
+        &self,
+        object: ObjectAddress<'_>,
+        scan: AnnotationScan,
+    ) -> Result<AnnotationPage, StoreError> {
+        self.objects.annotations_page(ObjectRef::parse(object)?, &scan).await
+    }
+
+    async fn delete_annotation(
+        &self,
+        origin: &Origin,
+        object: ObjectAddress<'_>,
+        name: &AnnotationName,
+        condition: WriteCondition,
+        bypass: Bypass,
+    ) -> Result<(), StoreError> {
+        let object = ObjectRef::parse(object)?;
+        self.objects
+            .remove_annotation(origin, object, name, &condition, bypass)
+            .await
     }
 
     async fn delete_object(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        let request = DeleteObject {
-            condition,
-            ..DeleteObject::default()
-        };
-        self.objects.delete(origin, bucket, key, request).await.map(drop)
-    }
-
-    async fn delete(
         &self,
         origin: &Origin,
         bucket: &BucketInfo,
@@ -279,61 +239,11 @@ impl ObjectStore for ClusterStore {
         self.objects.delete(origin, bucket, key, delete).await
     }
 
-    async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<OpenObject, StoreError> {
-        self.objects.open(ObjectRef::version(bucket, object)?).await
-    }
-
-    async fn head_version(
-        &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        key: Option<&CustomerKey>,
-    ) -> Result<ObjectInfo, StoreError> {
-        let version = ObjectRef::version(bucket, object)?;
-        self.objects.head_with_key(version, key).await
-    }
-
-    async fn change_version_beside(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        change: InternalMetadataChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        let version = ObjectRef::version(bucket, object)?;
-        self.objects.change_headers(version, &change).await
-    }
-
-    async fn change_lock(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        version: Option<&VersionId>,
-        change: LockChange,
-    ) -> Result<ObjectInfo, StoreError> {
-        let id = version.map(stored_id).transpose()?;
-        self.objects.change_lock(ObjectRef { bucket, key, id }, change).await
-    }
-
-    async fn restore_version(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        condition: WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.objects
-            .restore(origin, ObjectRef::version(bucket, object)?, &condition)
-            .await
-    }
-
-    async fn scan_tracked_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<TrackedPage, StoreError> {
-        self.objects.scan_tracked_versions(bucket, &scan).await
-    }
-
     async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {
-        self.objects.scan_versions(bucket, &scan).await
+        match scan.with_tokens {
+            true => self.objects.scan_tracked_versions(bucket, &scan).await,
+            false => self.objects.scan_versions(bucket, &scan).await,
+        }
     }
 
     async fn reserve_version(&self, bucket: &BucketInfo, key: &ObjectKey) -> Option<VersionId> {
@@ -344,87 +254,15 @@ impl ObjectStore for ClusterStore {
         marker_before(version)
     }
 
-    async fn put_version_annotation(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        put: PutAnnotation,
-        text: Body,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.put_version_annotation_with(origin, bucket, object, put, text, Bypass::None)
-            .await
-    }
-
-    async fn put_version_annotation_with(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        put: PutAnnotation,
-        text: Body,
-        bypass: Bypass,
-    ) -> Result<ObjectInfo, StoreError> {
-        let version = ObjectRef::version(bucket, object)?;
-        self.objects.annotate(version, put, text, bypass).await
-    }
-
-    async fn get_version_annotation(
-        &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-    ) -> Result<OpenObject, StoreError> {
-        self.objects
-            .open_annotation(ObjectRef::version(bucket, object)?, name)
-            .await
-    }
-
-    async fn list_version_annotations(
-        &self,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        scan: AnnotationScan,
-    ) -> Result<AnnotationPage, StoreError> {
-        self.objects
-            .annotations_page(ObjectRef::version(bucket, object)?, &scan)
-            .await
-    }
-
-    async fn delete_version_annotation(
-        &self,
-        origin: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-        condition: WriteCondition,
-    ) -> Result<(), StoreError> {
-        self.delete_version_annotation_with(origin, bucket, object, name, condition, Bypass::None)
-            .await
-    }
-
-    async fn delete_version_annotation_with(
-        &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        object: ObjectVersion<'_>,
-        name: &AnnotationName,
-        condition: WriteCondition,
-        bypass: Bypass,
-    ) -> Result<(), StoreError> {
-        let version = ObjectRef::version(bucket, object)?;
-        self.objects.remove_annotation(version, name, &condition, bypass).await
-    }
-
     async fn copy_object(
         &self,
         origin: &Origin,
-        source: OpenObject,
+        source: Reader,
         bucket: &BucketInfo,
         key: &ObjectKey,
         copy: CopyObject,
-    ) -> Result<ObjectInfo, StoreError> {
-        self.objects.copy(origin, source, bucket, key, copy).await
+    ) -> Result<Written, StoreError> {
+        self.objects.copy(origin, source.downcast(), bucket, key, copy).await
     }
 
     async fn create_upload(
@@ -459,38 +297,23 @@ impl ObjectStore for ClusterStore {
     async fn copy_part(
         &self,
         _: &Origin,
-        source: OpenObject,
+        source: Reader,
         range: Range<u64>,
         bucket: &BucketInfo,
         target: &PartTarget,
     ) -> Result<PartInfo, StoreError> {
-        self.uploads.copy_part(source, range, bucket, target).await
+        self.uploads.copy_part(*source.downcast(), range, bucket, target).await
     }
 
     async fn complete_upload(
         &self,
-        _: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-        completion: Completion,
-        condition: WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
-        let request = Request {
-            completion: &completion,
-            customer: None,
-        };
-        self.uploads.complete(bucket, key, upload, request, &condition).await
-    }
-
-    async fn complete_upload_with_key(
-        &self,
-        _: &Origin,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         complete: CompleteUpload,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let request = Request {
+            origin,
             completion: &complete.completion,
             customer: complete.customer_key.as_ref(),
         };
@@ -510,17 +333,6 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn list_parts(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &UploadId,
-        after: u16,
-        limit: usize,
-    ) -> Result<PartPage, StoreError> {
-        self.uploads.parts_page(bucket, key, upload, after, limit, None).await
-    }
-
-    async fn list_parts_with_key(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,

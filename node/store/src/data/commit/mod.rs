@@ -17,7 +17,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, ObjectKey};
-use trellis_s3api::reads::record_write;
+use trellis_s3api::reads::SessionToken;
 use trellis_spec::local::Token;
 use trellis_spec::register::{Accepted, Content, OpId, WriteMode};
 use trellis_spec::row::{Address, Condition, Guard, Match, ObjectChange, Row, Swap};
@@ -27,7 +27,7 @@ use trellis_spec::version::lock::Lock;
 
 use crate::buckets::Buckets;
 use crate::buckets::gate::BucketStatus;
-use crate::common::cause::ChangeCause;
+use crate::common::cause::Trigger;
 use crate::common::index::BucketIndex;
 use crate::common::session::client_token;
 use crate::common::support::require_writable;
@@ -56,7 +56,7 @@ pub(crate) struct Commit<'a> {
     pub key: &'a ObjectKey,
     pub op: OpId,
     pub content: Content<Row>,
-    pub cause: ChangeCause,
+    pub trigger: Trigger<'a>,
     pub mode: CommitMode<'a>,
 }
 
@@ -86,6 +86,8 @@ pub(crate) enum CommitResult {
         version: Option<VersionId>,
         /// The row of a conditional write without versioning. A retry gets the row that its first attempt wrote.
         row: Option<Accepted<Row>>,
+        /// The client's session token for the change.
+        token: SessionToken,
     },
     /// The condition failed on an object with this ETag, or on a missing object.
     Rejected(Option<Etag>),
@@ -132,7 +134,7 @@ impl Committer {
             key,
             op,
             mut content,
-            cause,
+            trigger,
             mode,
         } = commit;
         let generation = self.etags.generation();
@@ -153,13 +155,13 @@ impl Committer {
             // The stamp is far ahead of this node's clock, and later than the permit for the encryption key allows.
             CommitMode::Claimed { stamp, .. } if permit.until_us < stamp.time => return Err(StoreError::SlowDown),
             CommitMode::Claimed { first_stamp, .. } => first_stamp,
-            CommitMode::Version(_) if cause.is_from_client() => {
+            CommitMode::Version(_) if trigger.cause.is_from_client() => {
                 self.coordinator.record_client_operation();
                 Stamp::ZERO
             }
             CommitMode::Replace { .. } | CommitMode::Version(_) => Stamp::ZERO,
         };
-        let mut event = self.notifier.record(bucket, key, op, &content, cause).await?;
+        let mut event = self.notifier.record(bucket, key, op, &content, trigger).await?;
         let row_write = |content| RowWrite {
             bucket,
             target: BucketIndex::of(bucket).object(key),
@@ -235,17 +237,25 @@ impl Committer {
 
     /// Calls `announce` for a row that a majority has accepted under `stamp`, and returns the decision.
     fn finish_write(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
-        self.announce(write.bucket, &write.target.address, stamp);
-        (CommitResult::Done { version: None, row }, Some(stamp))
+        let token = self.announce(write.bucket, &write.target.address, stamp);
+        (
+            CommitResult::Done {
+                version: None,
+                row,
+                token,
+            },
+            Some(stamp),
+        )
     }
 
     /// In a bucket that allows reads from a single replica, tells the replicas that a majority has accepted the row,
-    /// and gives the client a session token for it.
-    fn announce(&self, bucket: &BucketInfo, row: &Address, ballot: Stamp) {
-        if self.buckets.allows_local_reads(bucket) {
-            self.coordinator.confirm(row, ballot, Replicas::Connected);
-            record_write(client_token(row, Token::Ballot(ballot)));
+    /// and returns a session token for it. In any other bucket, the token is [`SessionToken::Quorum`].
+    fn announce(&self, bucket: &BucketInfo, row: &Address, ballot: Stamp) -> SessionToken {
+        if !self.buckets.allows_local_reads(bucket) {
+            return SessionToken::Quorum;
         }
+        self.coordinator.confirm(row, ballot, Replicas::Connected);
+        client_token(row, Token::Ballot(ballot))
     }
 
     /// A client's condition as a condition on a version; `None` if there is none.

@@ -11,6 +11,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
+use trellis_s3api::reads::SessionToken;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::recovery::must_check_null_lock;
 use trellis_spec::register::{Content, Fetch, OpId};
@@ -152,16 +153,17 @@ impl Committer {
             }
             match result.outcome {
                 Ok(KeyOutcome::Written(stamp)) => {
-                    if let Some((row, ballot)) = result.chosen {
-                        self.announce(bucket, &target.key.row(row), ballot);
-                    }
+                    let token = match result.chosen {
+                        Some((row, ballot)) => self.announce(bucket, &target.key.row(row), ballot),
+                        None => SessionToken::Quorum,
+                    };
                     let id = if is_null {
                         VersionId::Null
                     } else {
                         VersionId::Stamped(stamp)
                     };
                     let (version, row) = (Some(id), None);
-                    return Ok((CommitResult::Done { version, row }, Some(stamp)));
+                    return Ok((CommitResult::Done { version, row, token }, Some(stamp)));
                 }
                 Ok(KeyOutcome::PreconditionFailed(current)) => {
                     self.buckets.check_gate(bucket, result.gate).await?;

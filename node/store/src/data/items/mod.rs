@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::{Mutex, MutexGuard};
@@ -20,7 +21,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::import::CORRUPT_ITEM;
 use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::items::{
-    ChangesPage, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    ChangesPage, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage, Tombstones,
 };
 use trellis_spec::causal::{Counts, Dot, ITEM_BYTES_MAX, ITEM_VALUES_MAX, Siblings, Token, Value};
 use trellis_spec::row::{Blob, RowKey};
@@ -312,6 +313,7 @@ fn page_of<T, U>(page: ItemPage<T>, range: &ItemRange, convert: fn(&T) -> U) -> 
     }
 }
 
+#[async_trait]
 impl ItemStore for ClusterStore {
     async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
         self.items.write_all(bucket, writes).await
@@ -327,21 +329,13 @@ impl ItemStore for ClusterStore {
         partition: &str,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<RangePage<Item>, StoreError> {
-        self.items
-            .read_range(bucket, range_of(bucket, partition, range), limit.max(1), true)
-            .await
-    }
-
-    async fn read_live_items(
-        &self,
-        bucket: &BucketInfo,
-        partition: &str,
-        range: &KeyRange,
-        limit: usize,
+        tombstones: Tombstones,
     ) -> Result<RangePage<Item>, StoreError> {
         let range = range_of(bucket, partition, range);
-        self.items.read_range(bucket, range, limit.max(1), false).await
+        let with_tombstones = tombstones == Tombstones::Include;
+        self.items
+            .read_range(bucket, range, limit.max(1), with_tombstones)
+            .await
     }
 
     async fn read_index(
@@ -365,19 +359,6 @@ impl ItemStore for ClusterStore {
     }
 
     async fn poll_range(
-        &self,
-        bucket: &BucketInfo,
-        partition: &str,
-        range: &KeyRange,
-        marker: Option<&str>,
-        timeout: Duration,
-    ) -> Result<Option<RangeChanges>, StoreError> {
-        let first = self.poll_range_in_pages(bucket, partition, range, marker, timeout);
-        let Some(first) = first.await? else { return Ok(None) };
-        polls::collect(first).await.map(Some)
-    }
-
-    async fn poll_range_in_pages(
         &self,
         bucket: &BucketInfo,
         partition: &str,

@@ -8,16 +8,11 @@ use trellis_cluster::{ChangeCursor, ChangedItems, ChangesEnd};
 use trellis_env::{Boxed, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::store::items::{ChangesPage, EMPTY_TOKEN, NextChanges, PageEnd, PolledItem, RangeChanges};
+use trellis_s3api::store::items::{ChangesPage, EMPTY_TOKEN, NextChanges, PageEnd, PolledItem};
 use trellis_spec::causal::{MARKER_CHARS_MAX, Marker, Token};
 use trellis_spec::row::RowKey;
 
 use super::{Items, item_of, parse_token};
-
-/// The maximum size of the result of a range poll that is not read in pages.
-const COLLECTED_MAX_BYTES: usize = 64 << 20;
-/// The bytes that a value counts against [`COLLECTED_MAX_BYTES`] in addition to its content.
-const VALUE_OVERHEAD_BYTES: usize = 64;
 
 /// The position of the next page of a range poll.
 struct NextPage {
@@ -73,26 +68,6 @@ pub(super) async fn poll_range<'a>(
     let result = client.poll_range(&range, marker, timeout).await;
     let changes = items.check_read(bucket, &client, result).await?;
     changes.map(|changes| page_of(items, bucket, changes)).transpose()
-}
-
-/// Reads all pages of a result into memory.
-pub(super) async fn collect(mut page: ChangesPage) -> Result<RangeChanges, StoreError> {
-    let (mut items, mut bytes) = (Vec::new(), 0);
-    loop {
-        for (key, item) in &page.items {
-            let content_bytes: usize = item.values.iter().flatten().map(|value| value.len()).sum();
-            bytes += key.len() + content_bytes + item.values.len() * VALUE_OVERHEAD_BYTES;
-        }
-        if bytes > COLLECTED_MAX_BYTES {
-            let reason = "the changes of this range exceed 64 MiB; poll several smaller ranges instead";
-            return Err(StoreError::InvalidRequest(reason.to_owned()));
-        }
-        items.append(&mut page.items);
-        page = match page.end {
-            PageEnd::Next(next) => next.read().await?,
-            PageEnd::Marker(marker) => return Ok(RangeChanges { items, marker }),
-        };
-    }
 }
 
 fn page_of(items: &Arc<Items>, bucket: &BucketInfo, changes: ChangedItems) -> Result<ChangesPage, StoreError> {

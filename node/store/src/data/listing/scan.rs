@@ -276,6 +276,7 @@ fn null_versions(page: UnversionedPage) -> RevisionPage {
         is_latest: true,
         modified: object.modified,
         object: Some(object),
+        token: None,
     };
     RevisionPage {
         entries: page

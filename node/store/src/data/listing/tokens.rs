@@ -10,7 +10,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::scan::Page;
-use trellis_s3api::store::versions::{ListedVersion, TrackedPage, TrackedVersion, VersionBound, VersionScan};
+use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::OpId;
 use trellis_spec::row::{NeededBy, RowKey};
@@ -45,7 +45,7 @@ impl Objects {
         &self,
         bucket: &BucketInfo,
         scan: &VersionScan,
-    ) -> Result<TrackedPage, StoreError> {
+    ) -> Result<VersionPage, StoreError> {
         let Page { entries, resume } = self.scan_revisions(bucket, scan).await?;
         let annotations = self.annotation_writes(BucketIndex::of(bucket)).await;
         let track = |(listed, revision): (ListedVersion, Revision)| {
@@ -58,7 +58,7 @@ impl Objects {
                 let digest = Checksum::of(Algorithm::Sha256, &postcard::to_allocvec(&state).ok()?).to_bytes();
                 digest.first_chunk().copied().map(u128::from_be_bytes)
             });
-            TrackedVersion { listed, token }
+            ListedVersion { token, ..listed }
         };
         let entries = entries.into_iter().map(track).collect();
         Ok(Page { entries, resume })

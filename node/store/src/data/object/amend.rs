@@ -8,6 +8,8 @@ use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
 use trellis_s3api::object::lock::LockChange;
+use trellis_s3api::store::Origin;
+use trellis_s3api::store::versions::no_object_lock;
 use trellis_spec::gate::null_lock_needs_all_replicas;
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Object, ObjectChange, Row};
@@ -17,7 +19,7 @@ use trellis_spec::version::{Condition, VersionId};
 
 use super::Objects;
 use super::locate::{FoundVersion, ObjectRef};
-use crate::common::cause::ChangeCause;
+use crate::common::cause::{ChangeCause, Trigger};
 use crate::common::support::CoordinatorExt;
 use crate::data::versions::convert::{delete_marker, is_delete_marker, stored_change};
 use crate::data::versions::{rejection, unexpected};
@@ -31,12 +33,12 @@ impl Objects {
         object_ref: ObjectRef<'a>,
         (id, object): (VersionId, &Object),
         (change, clause): (ObjectChange, Clause),
-        cause: ChangeCause,
+        trigger: Trigger<'a>,
     ) -> Result<Option<FoundVersion>, StoreError> {
         let (ObjectRef { bucket, key, .. }, op) = (object_ref, self.coordinator.fresh_op());
         let event = self
             .notifier
-            .record_version(bucket, key, id, op, change.amend(object), cause)
+            .record_version(bucket, key, id, op, change.amend(object), trigger)
             .await?;
         let command = KeyCommand::Amend(id, change);
         let (outcome, stamp) = self.versions.run_with_clause(bucket, key, command, clause).await?;
@@ -69,6 +71,7 @@ impl Objects {
     #[boxed]
     pub async fn change_lock<'a>(
         &'a self,
+        origin: &'a Origin,
         object_ref: ObjectRef<'a>,
         change: LockChange,
     ) -> Result<ObjectInfo, StoreError> {
@@ -80,9 +83,7 @@ impl Objects {
             .await?
             .is_some_and(|state| state.has_object_lock);
         if !has_object_lock {
-            return Err(StoreError::InvalidRequest(
-                "Bucket is missing Object Lock Configuration".to_owned(),
-            ));
+            return Err(no_object_lock());
         }
         let located = self.locate(object_ref, Fetch::Head).await?;
         let (id, lock) = located.version.ok_or_else(unexpected)?;
@@ -96,10 +97,10 @@ impl Objects {
             .encryption_keys
             .permit(|| located.row(object_ref), &content, u64::MAX)
             .await?;
-        let (op, cause) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change));
+        let (op, trigger) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change).by(origin));
         let event = self
             .notifier
-            .record_version(bucket, key, id, op, Some(located.object), cause)
+            .record_version(bucket, key, id, op, Some(located.object), trigger)
             .await?;
         let until_us = permit.until_us;
         let options = || KeyOptions {

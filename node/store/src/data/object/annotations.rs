@@ -18,6 +18,7 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::quota::Usage;
+use trellis_s3api::store::Origin;
 use trellis_s3api::store::annotations::{
     Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, prepare_copy, seal,
 };
@@ -75,6 +76,7 @@ impl Objects {
     #[boxed]
     pub async fn annotate<'a>(
         &'a self,
+        origin: &'a Origin,
         object_ref: ObjectRef<'a>,
         put: PutAnnotation,
         text: Incoming,
@@ -97,7 +99,13 @@ impl Objects {
         let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
         let event = self
             .notifier
-            .record_change(bucket, (key, id), op, Some(object), ChangeCause::PutAnnotation)
+            .record_change(
+                bucket,
+                (key, id),
+                op,
+                Some(object),
+                ChangeCause::PutAnnotation.by(origin),
+            )
             .await?;
         match self.write_text(&parent, &put.name, metadata, text).await {
             Ok((info, stamp)) => {
@@ -294,6 +302,7 @@ impl Objects {
     #[boxed]
     pub(crate) async fn remove_annotation<'a>(
         &'a self,
+        origin: &'a Origin,
         object_ref: ObjectRef<'a>,
         name: &AnnotationName,
         condition: &WriteCondition,
@@ -311,7 +320,13 @@ impl Objects {
         let (op, id) = (self.coordinator.fresh_op(), located.version.map(|(id, _)| id));
         let event = self
             .notifier
-            .record_change(bucket, (key, id), op, Some(object), ChangeCause::DeleteAnnotation)
+            .record_change(
+                bucket,
+                (key, id),
+                op,
+                Some(object),
+                ChangeCause::DeleteAnnotation.by(origin),
+            )
             .await?;
         let tombstone = Content::Tombstone;
         let result = self.change_annotation(&change, current_row, &tombstone, u64::MAX).await;
@@ -361,7 +376,8 @@ impl Objects {
                     return Ok(());
                 };
                 let text = self.open_text(copy.source.clone(), &name, text);
-                let (metadata, text) = prepare_copy(&*self.encryption_keys, text, copy.metadata, copy.checksum).await?;
+                let (metadata, text) =
+                    prepare_copy(&*self.encryption_keys, text.into_reader(), copy.metadata, copy.checksum).await?;
                 self.write_text(parent, &name, metadata, text).await.map(drop)
             }
         });

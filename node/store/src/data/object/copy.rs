@@ -11,9 +11,9 @@ use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::is_encrypted;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationScan};
-use trellis_s3api::store::{CopyObject, Origin, PutObject, read_as_body};
+use trellis_s3api::store::{CopyObject, Origin, PutObject, Written, read_as_body};
 use trellis_spec::row::{Body, Object, VersionId};
 use trellis_spec::version::RowId;
 
@@ -68,11 +68,11 @@ impl Objects {
     pub async fn copy(
         &self,
         origin: &Origin,
-        source: OpenObject,
+        source: Box<OpenObject>,
         bucket: &BucketInfo,
         key: &ObjectKey,
         copy: CopyObject,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let cause = ChangeCause::Copy;
         let writer = Writer { origin, cause };
         let source_checksum = source.info.checksum;
@@ -118,17 +118,18 @@ impl Objects {
                 self.envelopes
                     .finish_object(&row, &mut object, source_checksum, &[], envelope_params);
                 let destination = Destination::new(owner, has_annotations);
-                let mut info = self
+                let mut written = self
                     .write_object(writer, bucket, key, object, &copy.condition, (&destination, None))
                     .await?;
                 // The row may hold the checksum only in encrypted form.
-                info.checksum = info.checksum.or(source_checksum);
-                Ok(info)
+                written.info.checksum = written.info.checksum.or(source_checksum);
+                Ok(written)
             }
             None => {
                 let put = PutObject {
                     metadata: copy.metadata,
                     condition: copy.condition,
+                    is_form: false,
                 };
                 let shared_range = source
                     .plaintext_range(0..source.row.size)

@@ -6,6 +6,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::reads::SessionToken;
 use trellis_s3api::store::Origin;
 use trellis_s3api::store::versions::{DeleteObject, Deletion};
 use trellis_spec::derived::Requester;
@@ -16,7 +17,7 @@ use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{Version, VersionId};
 
 use super::Objects;
-use crate::common::cause::ChangeCause;
+use crate::common::cause::{ChangeCause, Trigger};
 use crate::common::ids::conditional_op;
 use crate::common::support::CoordinatorExt;
 use crate::data::commit::{Commit, CommitMode, CommitResult, VersionMode};
@@ -27,7 +28,7 @@ use crate::data::versions::rejection;
 const DELETE_ATTEMPTS: usize = 3;
 
 /// A request to delete one version permanently.
-pub struct VersionDeletion {
+pub struct VersionDeletion<'a> {
     pub id: VersionId,
     pub bypass: Bypass,
     pub condition: Option<ObjectChange>,
@@ -35,7 +36,7 @@ pub struct VersionDeletion {
     /// [pin](trellis_spec::version::pin), a flag that stops the expiry of a version that becomes current, to the next
     /// older version.
     pub(crate) clause: Option<Clause>,
-    pub(crate) cause: ChangeCause,
+    pub(crate) trigger: Trigger<'a>,
 }
 
 /// The decision on a [`VersionDeletion`].
@@ -59,25 +60,30 @@ impl Objects {
         let (id, condition) = (request.version.as_ref().map(stored_id).transpose()?, &request.condition);
         let op = conditional_op(&self.coordinator, origin, bucket, key, condition, "");
         let mut is_versioned = self.buckets.versioning(bucket).await?.is_some();
+        let mut token = SessionToken::Quorum;
         if !is_versioned {
-            is_versioned = match id {
-                None | Some(VersionId::Null) => self.delete_unversioned(bucket, key, op, condition).await?,
-                Some(VersionId::Stamped(_)) => Box::pin(self.buckets.versioning_uncached(bucket)).await?.is_some(),
-            };
+            match id {
+                None | Some(VersionId::Null) => {
+                    match self.delete_unversioned(origin, bucket, key, op, condition).await? {
+                        Some(tombstone_token) => token = tombstone_token,
+                        None => is_versioned = true,
+                    }
+                }
+                Some(VersionId::Stamped(_)) => {
+                    is_versioned = Box::pin(self.buckets.versioning_uncached(bucket)).await?.is_some()
+                }
+            }
         }
         let (version, is_delete_marker) = match id {
             _ if !is_versioned => (request.version, false),
-            None => (
-                self.delete_current(bucket, key, op, condition).await?.map(client_id),
-                true,
-            ),
+            None => return self.delete_current(origin, bucket, key, op, condition).await,
             Some(id) => {
                 let deletion = VersionDeletion {
                     id,
                     bypass: stored_bypass(request.bypass),
                     condition: self.committer.version_condition(condition),
                     clause: None,
-                    cause: ChangeCause::Delete,
+                    trigger: ChangeCause::Delete.by(origin),
                 };
                 match self.delete_version(bucket, key, deletion).await? {
                     DeleteResult::Version(removed_version) => {
@@ -94,54 +100,63 @@ impl Objects {
         Ok(Deletion {
             version,
             is_delete_marker,
+            token,
         })
     }
 
-    /// Writes a tombstone (a row that records the deletion), even if there is no object. Returns true, without
-    /// deleting, if the bucket turns out to have versioning.
+    /// Writes a tombstone (a row that records the deletion), even if there is no object. Returns its session token,
+    /// or `None`, without deleting, if the bucket turns out to have versioning.
     async fn delete_unversioned(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         op: OpId,
         condition: &WriteCondition,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<SessionToken>, StoreError> {
         let commit = Commit {
             bucket,
             key,
             op,
             content: Content::Tombstone,
-            cause: ChangeCause::Delete,
+            trigger: ChangeCause::Delete.by(origin),
             mode: CommitMode::Request {
                 condition,
                 until_us: u64::MAX,
             },
         };
         match self.committer.commit(commit).await?.finish()? {
-            CommitResult::Done { .. } => Ok(false),
-            CommitResult::Rejected(current) => Ok(condition.holds(current.as_ref()).map(|()| false)?),
-            CommitResult::Versioned => Ok(true),
+            CommitResult::Done { token, .. } => Ok(Some(token)),
+            CommitResult::Rejected(current) => {
+                Ok(condition.holds(current.as_ref()).map(|()| Some(SessionToken::Quorum))?)
+            }
+            CommitResult::Versioned => Ok(None),
         }
     }
 
-    /// Adds a delete marker, and returns its ID.
+    /// Adds a delete marker.
     async fn delete_current(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         op: OpId,
         condition: &WriteCondition,
-    ) -> Result<Option<VersionId>, StoreError> {
+    ) -> Result<Deletion, StoreError> {
         let commit = Commit {
             bucket,
             key,
             op,
             content: Content::Tombstone,
-            cause: ChangeCause::CreateDeleteMarker,
+            trigger: ChangeCause::CreateDeleteMarker.by(origin),
             mode: CommitMode::Version(VersionMode::marker(self.committer.version_condition(condition))),
         };
         match self.committer.commit(commit).await?.finish()? {
-            CommitResult::Done { version, .. } => Ok(version),
+            CommitResult::Done { version, token, .. } => Ok(Deletion {
+                version: version.map(client_id),
+                is_delete_marker: true,
+                token,
+            }),
             CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
             CommitResult::Rejected(current) => {
                 condition.holds(current.as_ref())?;
@@ -171,20 +186,20 @@ impl Objects {
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        deletion: VersionDeletion,
+        deletion: VersionDeletion<'_>,
     ) -> Result<DeleteResult, StoreError> {
-        if deletion.cause.is_from_client() {
+        if deletion.trigger.cause.is_from_client() {
             self.coordinator.record_client_operation();
         }
         let (id, op) = (deletion.id, self.coordinator.fresh_op());
-        let is_plain_request = deletion.cause.is_from_client() && deletion.condition.is_none();
+        let is_plain_request = deletion.trigger.cause.is_from_client() && deletion.condition.is_none();
         let command = match deletion.condition {
             Some(condition) => KeyCommand::DeleteVersionIf(id, deletion.bypass, condition),
             None => KeyCommand::DeleteVersion(id, deletion.bypass),
         };
         let event = self
             .notifier
-            .record_version(bucket, key, id, op, None, deletion.cause)
+            .record_version(bucket, key, id, op, None, deletion.trigger)
             .await?;
         let mut attempts = 0;
         let (outcome, stamp) = loop {

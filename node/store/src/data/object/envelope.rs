@@ -212,7 +212,7 @@ impl Envelopes {
     ) -> Result<ObjectInfo, StoreError> {
         let mut info = self.describe(object, &parts);
         if let Some(envelope) = self.envelope(row, object, parts)
-            && let Some(key) = Box::pin(self.available_key(&object.headers, customer)).await?
+            && let Some(key) = self.available_key(&object.headers, customer).await?
         {
             envelope.open(&key, object, &mut info)?;
         }

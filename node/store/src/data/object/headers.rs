@@ -10,7 +10,9 @@ use trellis_cluster::events::ChangeGuard;
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{InternalMetadataChange, ObjectKey};
+use trellis_s3api::reads::SessionToken;
+use trellis_s3api::store::{Origin, Written};
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Object, ObjectChange, Row};
 use trellis_spec::version::pin::Clause;
@@ -46,26 +48,38 @@ impl Objects {
     #[boxed]
     pub(crate) async fn change_headers<'a>(
         &'a self,
+        origin: &'a Origin,
         object_ref: ObjectRef<'a>,
         change: &InternalMetadataChange,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         self.coordinator.record_client_operation();
         let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);
         if is_null && self.buckets.versioning(object_ref.bucket).await?.is_none() {
-            match self.swap_headers(object_ref.bucket, object_ref.key, change).await {
-                Ok(Some(object)) => return self.describe(FoundVersion::unversioned(object)).await,
+            match self
+                .swap_headers(origin, object_ref.bucket, object_ref.key, change)
+                .await
+            {
+                Ok(Some((object, token))) => {
+                    let info = self.describe(FoundVersion::unversioned(object)).await?;
+                    return Ok(Written { info, token });
+                }
                 Ok(None) => {}
                 Err(StoreError::NoSuchKey) => return Err(object_ref.missing()),
                 Err(error) => return Err(error),
             }
         }
-        self.describe(self.amend_headers(object_ref, change).await?).await
+        let amended = self.amend_headers(origin, object_ref, change).await?;
+        Ok(Written {
+            info: self.describe(amended).await?,
+            token: SessionToken::Quorum,
+        })
     }
 
     /// Changes a version in a versioned bucket. If a competing write makes the outcome unknown, the version is read
     /// again to decide whether the change must be repeated.
     async fn amend_headers(
         &self,
+        origin: &Origin,
         object_ref: ObjectRef<'_>,
         change: &InternalMetadataChange,
     ) -> Result<FoundVersion, StoreError> {
@@ -77,13 +91,13 @@ impl Objects {
             headers: change.clone(),
             ..ObjectChange::default()
         };
-        let (cause, mut was_uncertain) = (ChangeCause::of_headers(change), false);
+        let (trigger, mut was_uncertain) = (ChangeCause::of_headers(change).by(origin), false);
         loop {
             let result = self.amend(
                 object_ref,
                 (id, &original.object),
                 (amendment.clone(), Clause::None),
-                cause,
+                trigger,
             );
             match result.await {
                 Ok(amended) => return amended.ok_or_else(unexpected),
@@ -111,10 +125,11 @@ impl Objects {
     /// out to have versioning.
     async fn swap_headers(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         change: &InternalMetadataChange,
-    ) -> Result<Option<Object>, StoreError> {
+    ) -> Result<Option<(Object, SessionToken)>, StoreError> {
         let (clock, target) = (&self.coordinator.env.clock, BucketIndex::of(bucket).object(key));
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let (mut lost_attempt, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
@@ -148,11 +163,11 @@ impl Objects {
             if let Some(attempt) = lost_attempt.take() {
                 if accepted.op == attempt.op {
                     attempt.event.report_committed(accepted.ballot);
-                    return Ok(Some(attempt.updated));
+                    return Ok(Some((attempt.updated, SessionToken::Quorum)));
                 }
                 // The attempt's event stays unresolved, and is delivered as for any write with an unknown outcome.
                 if is_superseded(&attempt.original, current, change) {
-                    return Ok(Some(attempt.updated));
+                    return Ok(Some((attempt.updated, SessionToken::Quorum)));
                 }
                 if !attempt.is_uncertain {
                     attempt.event.report_aborted();
@@ -176,7 +191,7 @@ impl Objects {
                 key,
                 op,
                 content: Content::Value(row),
-                cause: ChangeCause::of_headers(change),
+                trigger: ChangeCause::of_headers(change).by(origin),
                 mode: CommitMode::Replace {
                     current: accepted.op,
                     hold: Some(&hold),
@@ -184,7 +199,7 @@ impl Objects {
             };
             let Outcome { result, event } = self.committer.commit(commit).await.map_err(mask_error)?;
             let is_uncertain = match result {
-                Ok(CommitResult::Done { .. }) => return Ok(Some(updated)),
+                Ok(CommitResult::Done { token, .. }) => return Ok(Some((updated, token))),
                 Ok(CommitResult::Rejected(_) | CommitResult::Versioned) => false,
                 Err(StoreError::OutcomeUnknown) => true,
                 Err(error) => return Err(mask_error(error)),

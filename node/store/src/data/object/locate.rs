@@ -4,7 +4,7 @@ use trellis_cluster::ClusterError;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
-use trellis_s3api::store::versions::ObjectVersion;
+use trellis_s3api::store::ObjectAddress;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Object};
 use trellis_spec::stamp::Stamp;
@@ -31,8 +31,9 @@ impl<'a> ObjectRef<'a> {
         ObjectRef { bucket, key, id: None }
     }
 
-    pub fn version(bucket: &'a BucketInfo, object: ObjectVersion<'a>) -> Result<Self, StoreError> {
-        let (key, id) = (object.key, Some(stored_id(object.version)?));
+    /// Fails if this store could not have generated the version ID.
+    pub fn parse(ObjectAddress { bucket, key, version }: ObjectAddress<'a>) -> Result<Self, StoreError> {
+        let id = version.map(stored_id).transpose()?;
         Ok(ObjectRef { bucket, key, id })
     }
 

@@ -29,7 +29,7 @@ use trellis_env::boxed;
 use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
-use trellis_s3api::store::{ByteStream, Origin};
+use trellis_s3api::store::{ByteStream, Origin, Reader};
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row, RowKey};
 
@@ -62,6 +62,10 @@ pub struct OpenObject {
 }
 
 impl OpenObject {
+    pub(crate) fn into_reader(self) -> Reader {
+        Box::new(self)
+    }
+
     pub(crate) fn object_info(&self) -> &ObjectInfo {
         &self.info
     }

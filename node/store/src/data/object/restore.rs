@@ -86,6 +86,9 @@ impl Objects {
             (&destination, None),
         );
         let parts = description.parts;
-        Ok(ObjectInfo { parts, ..write.await? })
+        Ok(ObjectInfo {
+            parts,
+            ..write.await?.info
+        })
     }
 }

@@ -8,8 +8,8 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::checksum::Digests;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
-use trellis_s3api::store::{Origin, PutObject};
+use trellis_s3api::object::{Etag, Metadata, ObjectKey};
+use trellis_s3api::store::{Origin, PutObject, Written};
 use trellis_spec::gate::Gate;
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Body, Object, Row, RowKey, VersionId};
@@ -114,7 +114,7 @@ impl Objects {
         key: &ObjectKey,
         put: PutObject,
         body: Incoming,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         self.quotas.reject_over_quota(bucket, key, body.declared_size()).await?;
         let (size, limits) = (body.declared_size(), &self.coordinator.limits);
         let mut owner = self.owner_of_new(bucket, key, size).await?;
@@ -135,7 +135,7 @@ impl Objects {
         put: PutObject,
         (mut body, source): (Incoming, Option<StoredRange>),
         destination: Destination,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let owner = &destination.owner;
         let is_small = |bytes| bytes < EARLY_CHECK_MIN_BYTES;
         if !put.condition.is_none() && !body.declared_size().is_some_and(is_small) {
@@ -161,12 +161,12 @@ impl Objects {
             .new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params)
             .await?;
         import::apply(&self.versions, bucket, key, &mut object).await?;
-        let mut info = self
+        let mut written = self
             .write_object(writer, bucket, key, object, &put.condition, (&destination, prepared))
             .await?;
         // The row may hold the checksum only in encrypted form.
-        info.checksum = info.checksum.or(digests.object_checksum());
-        Ok(info)
+        written.info.checksum = written.info.checksum.or(digests.object_checksum());
+        Ok(written)
     }
 
     /// Admits an object to the quota, and logs the first attempt to add it as a version. The stamp of a conditional
@@ -265,7 +265,7 @@ impl Objects {
         object: Object,
         condition: &WriteCondition,
         (destination, mut prepared): (&Destination, Option<Box<Prepared>>),
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let _quota_permit = match &mut prepared {
             Some(prepared) => std::mem::take(&mut prepared.quota_permit),
             None => self.quotas.admit(bucket, key, object.size).await?,
@@ -294,16 +294,19 @@ impl Objects {
                 key,
                 op,
                 content: Content::Value(object_row(object.clone())),
-                cause,
+                trigger: cause.by(origin),
                 mode: CommitMode::Request { condition, until_us },
             };
             match self.committer.commit(commit).await?.finish()? {
-                CommitResult::Done { row: None, .. } => return Ok(info),
+                CommitResult::Done { row: None, token, .. } => return Ok(Written { info, token }),
                 // The accepted row may be from an earlier attempt of the same operation, with the same content.
                 CommitResult::Done {
-                    row: Some(accepted), ..
+                    row: Some(accepted),
+                    token,
+                    ..
                 } => {
-                    return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
+                    let info = live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[]));
+                    return Ok(Written { info, token });
                 }
                 CommitResult::Rejected(current) => return Err(condition_error(current)),
                 // The blocks or annotations name the unversioned row as their owner, so a version would lose them.
@@ -321,7 +324,7 @@ impl Objects {
             key,
             op,
             content: Content::Value(Row::Object(object)),
-            cause,
+            trigger: cause.by(origin),
             mode: CommitMode::Version(VersionMode {
                 condition: self.committer.version_condition(condition),
                 logs: own_log.into_iter().chain(shared_log).collect(),
@@ -331,7 +334,10 @@ impl Objects {
             }),
         };
         match self.committer.commit(commit).await?.finish()? {
-            CommitResult::Done { version, .. } => Ok(with_version(info, version.map(|id| (id, Lock::default())))),
+            CommitResult::Done { version, token, .. } => {
+                let info = with_version(info, version.map(|id| (id, Lock::default())));
+                Ok(Written { info, token })
+            }
             CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
             CommitResult::Rejected(current) => Err(condition_error(current)),
         }

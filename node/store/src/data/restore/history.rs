@@ -38,11 +38,7 @@ pub(super) async fn scan(
         let current = current_version(store, bucket, prefix, key).await?;
         keys.extend(current.map(|current| KeyHistory { current, earlier: None }));
     }
-    let scan = VersionScan {
-        prefix: prefix.to_owned(),
-        from,
-        limit,
-    };
+    let scan = VersionScan::new(prefix.to_owned(), from, limit);
     let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
     for version in entries {
         let last = keys.last_mut().filter(|last| last.current.key == version.key);
@@ -122,7 +118,7 @@ async fn current_version(
         let (prefix, limit) = (prefix.to_owned(), 1);
         let page = store
             .objects
-            .scan_readable_versions(bucket, VersionScan { prefix, from, limit })
+            .scan_readable_versions(bucket, VersionScan::new(prefix, from, limit))
             .await?;
         match (page.entries.into_iter().next(), page.resume) {
             (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),

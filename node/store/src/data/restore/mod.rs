@@ -23,8 +23,8 @@ use trellis_s3api::object::{Etag, KEY_MAX_BYTES, ObjectInfo, Timestamp};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::lifecycle::{Lifecycle, Subject};
 use trellis_s3api::store::annotations::{ANNOTATIONS_MAX, AnnotationName, AnnotationScan};
-use trellis_s3api::store::versions::{ListedVersion, ObjectVersion, VersionBound};
-use trellis_s3api::store::{ObjectStore, Origin};
+use trellis_s3api::store::versions::{DeleteObject, ListedVersion, VersionBound};
+use trellis_s3api::store::{HeadObject, ObjectAddress, ObjectStore, Origin};
 use trellis_s3api::tags::Tags;
 
 use crate::ClusterStore;
@@ -223,8 +223,9 @@ impl Restore<'_> {
         let lifecycle = self.lifecycle.as_ref()?;
         // The result is only a warning and must not keep a key from being restored. If this read fails, rules that
         // filter by tags are skipped.
+        let head = HeadObject::new(self.address(version));
         let info = match lifecycle.needs_tags() {
-            true => self.store.head_version(self.bucket, address(version), None).await.ok(),
+            true => self.store.head_object(head).await.result.ok(),
             false => None,
         };
         let subject = Subject::Object {
@@ -251,13 +252,13 @@ impl Restore<'_> {
         let etag = current.object.as_ref().map(|object| object.etag.clone());
         let condition = etag.map_or_else(WriteCondition::create, WriteCondition::replace);
         require_enabled(bucket, store.buckets.versioning(bucket).await?)?;
-        let origin = Origin {
-            caller: bucket.owner.clone(),
-            invocation: None,
-        };
-        match source.map(address) {
-            Some(source) => drop(store.restore_version(&origin, bucket, source, condition).await?),
-            None => store.delete_object(&origin, bucket, &current.key, condition).await?,
+        let origin = Origin::new(bucket.owner.clone());
+        match source.map(|source| self.address(source)) {
+            Some(source) => drop(store.restore_version(&origin, source, condition).await?),
+            None => {
+                let delete = DeleteObject::current(condition);
+                store.delete_object(&origin, bucket, &current.key, delete).await?;
+            }
         }
         Ok(())
     }
@@ -276,17 +277,25 @@ impl Restore<'_> {
         if current_etag != earlier_etag {
             return Ok(false);
         }
-        let (current_contents, earlier_contents) =
-            try_join(self.contents(address(current)), self.contents(address(earlier))).await?;
+        let (current_contents, earlier_contents) = try_join(
+            self.contents(self.address(current)),
+            self.contents(self.address(earlier)),
+        )
+        .await?;
         Ok(current_contents == earlier_contents)
+    }
+
+    fn address<'v>(&'v self, entry: &'v ListedVersion) -> ObjectAddress<'v> {
+        ObjectAddress::by_id(self.bucket, &entry.key, &entry.version)
     }
 
     /// Everything that a restored version has in common with its source.
     async fn contents(
         &self,
-        version: ObjectVersion<'_>,
+        version: ObjectAddress<'_>,
     ) -> Result<(ObjectInfo, Vec<(AnnotationName, Etag)>), StoreError> {
-        let mut info = self.store.head_version(self.bucket, version, None).await?;
+        let head = HeadObject::new(version).with_checksums(None);
+        let mut info = self.store.head_object(head).await.result?;
         info.modified = Timestamp::from_ms(0);
         info.metadata.beside.remove(VERSION_ID);
         Lock::take_from(&mut info.metadata);
@@ -298,19 +307,12 @@ impl Restore<'_> {
                 after,
                 limit: ANNOTATIONS_MAX,
             };
-            let page = self.store.list_version_annotations(self.bucket, version, scan).await?;
+            let page = self.store.list_annotations(version, scan).await?;
             annotations.extend(page.entries.into_iter().map(|entry| (entry.name, entry.info.etag)));
             after = page.resume;
             if after.is_none() {
                 return Ok((info, annotations));
             }
         }
-    }
-}
-
-fn address(entry: &ListedVersion) -> ObjectVersion<'_> {
-    ObjectVersion {
-        key: &entry.key,
-        version: &entry.version,
     }
 }

@@ -7,6 +7,7 @@ use trellis_s3api::checksum::Algorithm;
 use trellis_s3api::encryption::{BodyKey, CustomerKey, Seal, is_authenticated};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
+use trellis_s3api::store::Origin;
 use trellis_s3api::store::multipart::{
     Completion as CompletionBody, PartInfo, assemble, check_completion, open_upload,
 };
@@ -26,6 +27,7 @@ const PARTS_IN_PAGE: usize = 500;
 /// A request to complete an upload.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
+    pub origin: &'a Origin,
     pub completion: &'a CompletionBody,
     pub(crate) customer: Option<&'a CustomerKey>,
 }
@@ -38,7 +40,9 @@ impl Uploads {
         (key, row): (&ObjectKey, &RowKey),
         upload: &StoredUpload,
         stored_parts: &BTreeMap<u16, Vec<StoredPart>>,
-        Request { completion, customer }: Request<'_>,
+        Request {
+            completion, customer, ..
+        }: Request<'_>,
     ) -> Result<(Object, Vec<Manifest>), StoreError> {
         let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
         check_completion(&metadata, info.checksum.is_some(), completion)?;

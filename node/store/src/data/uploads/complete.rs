@@ -23,8 +23,10 @@ use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{Etag, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{Etag, ObjectKey};
+use trellis_s3api::reads::SessionToken;
 use trellis_s3api::store::scan::UploadId;
+use trellis_s3api::store::{Origin, Written};
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{
     Address, Body, Completion, Manifest, NeededBy, Object, Swap, Upload, UploadId as RowUploadId, UploadState,
@@ -51,8 +53,15 @@ use crate::data::object::{import, parts_in, parts_of};
 use crate::{read_failed, write_failed};
 
 type Parts = BTreeMap<u16, Vec<StoredPart>>;
-/// A completed object, with the pages of its manifest if this request wrote them, and its version ID if it has one.
-type CompletedObject = (Object, Vec<Manifest>, Option<VersionId>);
+
+/// The object that a completion has written.
+struct CompletedObject {
+    object: Object,
+    /// The pages of its manifest, if this request wrote them.
+    pages: Vec<Manifest>,
+    version: Option<VersionId>,
+    token: SessionToken,
+}
 
 /// The planned completion of an upload.
 struct Plan {
@@ -130,11 +139,16 @@ impl Uploads {
         upload: &UploadId,
         request: Request<'a>,
         condition: &WriteCondition,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Written, StoreError> {
         let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         // The steps are boxed because their states together would fill a large part of the stack.
-        let (object, pages, version) = match Box::pin(self.claim(bucket, key, id, request)).await {
-            Ok(plan) => Box::pin(self.write_completed(bucket, key, plan, condition)).await,
+        let CompletedObject {
+            object,
+            pages,
+            version,
+            token,
+        } = match Box::pin(self.claim(bucket, key, id, request)).await {
+            Ok(plan) => Box::pin(self.write_completed(request.origin, bucket, key, plan, condition)).await,
             Err(ClaimError::Completed(completion)) => self.repeat_result(bucket, key, completion).await,
             // The claim failed, so no object was proposed.
             Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
@@ -149,7 +163,8 @@ impl Uploads {
             .envelopes
             .describe_with_key(&row, &object, parts, request.customer)
             .await?;
-        Ok(with_version(info, version.map(|id| (id, Lock::default()))))
+        let info = with_version(info, version.map(|id| (id, Lock::default())));
+        Ok(Written { info, token })
     }
 
     /// Moves the upload from open to completing, and stores the manifest.
@@ -332,6 +347,7 @@ impl Uploads {
     /// unique stamp, so a coordinator whose claim was taken over can neither acknowledge nor overwrite anything.
     async fn write_completed(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         mut plan: Plan,
@@ -340,8 +356,19 @@ impl Uploads {
         const ATTEMPTS: usize = 3;
         let first_stamp = plan.completion.stamp;
         for attempt in 0..ATTEMPTS {
-            match self.write_and_record(bucket, key, &plan, first_stamp, condition).await {
-                Ok(version) => return Ok((plan.completion.object, plan.pages, version)),
+            match self
+                .write_and_record(origin, bucket, key, &plan, first_stamp, condition)
+                .await
+            {
+                Ok((version, token)) => {
+                    let (object, pages) = (plan.completion.object, plan.pages);
+                    return Ok(CompletedObject {
+                        object,
+                        pages,
+                        version,
+                        token,
+                    });
+                }
                 // The row may hold a newer value. Retry under a later stamp to replace it, as a PUT would.
                 Err(CompletionError::Failed(StoreError::OutcomeUnknown)) if condition.is_none() => {
                     plan = self
@@ -369,26 +396,25 @@ impl Uploads {
 
     async fn write_and_record(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         plan: &Plan,
         first_stamp: Stamp,
         condition: &WriteCondition,
-    ) -> Result<Option<VersionId>, CompletionError> {
+    ) -> Result<(Option<VersionId>, SessionToken), CompletionError> {
         let (upload, completion) = (&plan.upload, &plan.completion);
-        let mut version = None;
+        let mut written = (None, SessionToken::Quorum);
         let write_object = async {
             let result = match upload.row.is_versioned() {
-                true => Box::pin(self.add_completed_version(bucket, key, completion, condition)).await?,
+                true => Box::pin(self.add_completed_version(origin, bucket, key, completion, condition)).await?,
                 false => {
-                    self.write_claimed(bucket, key, completion, first_stamp, condition)
+                    self.write_claimed(origin, bucket, key, completion, first_stamp, condition)
                         .await?
                 }
             };
             match result {
-                CommitResult::Done {
-                    version: added_version, ..
-                } => version = added_version,
+                CommitResult::Done { version, token, .. } => written = (version, token),
                 CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
                 CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
             }
@@ -400,7 +426,7 @@ impl Uploads {
             .swap_row_when(&upload.target, op, u64::MAX, write_object)
             .await?
         {
-            Swapped::Written(_) => Ok(version),
+            Swapped::Written(_) => Ok(written),
             // The claim was taken over, or the upload was aborted, after the object was written.
             Swapped::Refused(_) => Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
         }
@@ -422,6 +448,7 @@ impl Uploads {
 
     async fn write_claimed(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: &Completion,
@@ -434,7 +461,7 @@ impl Uploads {
             key,
             op: completion.op,
             content: Content::Value(object_row(completion.object.clone())),
-            cause: ChangeCause::CompleteUpload,
+            trigger: ChangeCause::CompleteUpload.by(origin),
             mode: match condition.is_none() {
                 true => CommitMode::Claimed { stamp, first_stamp },
                 false => CommitMode::Request { condition, until_us },
@@ -451,17 +478,20 @@ impl Uploads {
         key: &ObjectKey,
         completion: Completion,
     ) -> Result<CompletedObject, StoreError> {
+        let (op, object_id) = (completion.op, completion.object.version);
+        let repeated = |version| CompletedObject {
+            object: completion.object,
+            pages: Vec::new(),
+            version,
+            token: SessionToken::Quorum,
+        };
         let is_versioned = self.buckets.versioning(bucket).await?.is_some();
-        if is_versioned
-            && let EarlierAttempts::Stored(id) = self.earlier_attempts(bucket, key, completion.object.version).await?
-        {
-            return Ok((completion.object, Vec::new(), Some(id)));
+        if is_versioned && let EarlierAttempts::Stored(id) = self.earlier_attempts(bucket, key, object_id).await? {
+            return Ok(repeated(Some(id)));
         }
         let found = self.coordinator.read_head(&BucketIndex::of(bucket).object(key)).await?;
         match found.accepted {
-            Some(accepted) if accepted.op == completion.op => {
-                Ok((completion.object, Vec::new(), is_versioned.then_some(VersionId::Null)))
-            }
+            Some(accepted) if accepted.op == op => Ok(repeated(is_versioned.then_some(VersionId::Null))),
             Some(_) | None => Err(StoreError::NoSuchUpload),
         }
     }

@@ -10,6 +10,8 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::reads::SessionToken;
+use trellis_s3api::store::Origin;
 use trellis_spec::block::Finding;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{self, Address, Completion, Row};
@@ -35,6 +37,7 @@ impl Uploads {
     /// Adds the upload's version, unless an earlier attempt has done so.
     pub(super) async fn add_completed_version(
         &self,
+        origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: &Completion,
@@ -53,7 +56,11 @@ impl Uploads {
         let log = match earlier {
             EarlierAttempts::Stored(id) => {
                 let (version, row) = (Some(id), None);
-                return Ok(CommitResult::Done { version, row });
+                return Ok(CommitResult::Done {
+                    version,
+                    row,
+                    token: SessionToken::Quorum,
+                });
             }
             EarlierAttempts::Void(log) => log,
         };
@@ -62,7 +69,7 @@ impl Uploads {
             key,
             op: completion.op,
             content: Content::Value(Row::Object(completion.object.clone())),
-            cause: ChangeCause::CompleteUpload,
+            trigger: ChangeCause::CompleteUpload.by(origin),
             mode: CommitMode::Version(VersionMode {
                 condition: self.committer.version_condition(condition),
                 logs: vec![(object, LogUse::Exclusive(log))],

@@ -213,6 +213,7 @@ fn listed_version(
         is_latest,
         modified,
         object: object.and_then(|summary| listed_object(key.to_string(), summary, etags)),
+        token: None,
     }
 }
 

@@ -244,7 +244,7 @@ impl LifecycleWorker {
             key,
             op: self.coordinator.fresh_op(),
             content,
-            cause,
+            trigger: cause.by_rule(),
             mode: CommitMode::Replace { current, hold: None },
         };
         let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);

@@ -88,7 +88,7 @@ impl LifecycleWorker {
                     key,
                     op: self.coordinator.fresh_op(),
                     content: Content::Tombstone,
-                    cause: ChangeCause::ExpireWithMarker,
+                    trigger: ChangeCause::ExpireWithMarker.by_rule(),
                     mode: CommitMode::Version(VersionMode::marker(Some(if_unchanged))),
                 };
                 let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
@@ -100,7 +100,7 @@ impl LifecycleWorker {
                     bypass: Bypass::None,
                     condition: Some(if_unchanged),
                     clause: Some(clause),
-                    cause: ChangeCause::Expire,
+                    trigger: ChangeCause::Expire.by_rule(),
                 };
                 let delete_result = self.objects.delete_version(bucket, key, deletion).await;
                 delete_result.map(|delete_result| matches!(delete_result, DeleteResult::Version(Some(_))))
@@ -120,7 +120,7 @@ impl LifecycleWorker {
                     object_ref,
                     (id, object),
                     (if_unchanged, clause),
-                    ChangeCause::Transition,
+                    ChangeCause::Transition.by_rule(),
                 );
                 amendment.await.map(|amendment| amendment.is_some())
             }

@@ -13,6 +13,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::versions::DeleteObject;
 use trellis_spec::register::Request;
 use trellis_spec::row::{Address, BucketId};
 use trellis_spec::stamp::Stamp;
@@ -120,7 +121,10 @@ fn a_conditional_delete_does_not_succeed_on_a_failed_put_in_a_deleted_bucket() {
             ..WriteCondition::none()
         };
         let (store, origin, key) = (&cluster.nodes[1].store, origin(), key("object"));
-        let deleted = store.delete_object(&origin, &cluster.bucket, &key, exists).await;
+        let deleted = store
+            .delete_object(&origin, &cluster.bucket, &key, DeleteObject::current(exists))
+            .await
+            .map(drop);
         assert_eq!(deleted, Err(StoreError::NoSuchBucket));
     });
 }

@@ -24,7 +24,9 @@ use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::DeleteObject;
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::{
+    CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, ObjectStore, PartTarget, PutObject,
+};
 use trellis_spec::date::Trust;
 use trellis_storage::BlockName;
 use trellis_store::{ClusterStore, SecretWrapping};
@@ -111,10 +113,18 @@ impl Cluster {
         );
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         node.store
-            .change_lock(&origin, &self.bucket, &key, None, change)
+            .change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change)
             .await
             .unwrap();
-        let version = VersionId::from_metadata(&node.store.head_object(&self.bucket, &key).await.unwrap().metadata);
+        let version = VersionId::from_metadata(
+            &node
+                .store
+                .head_object(HeadObject::current(&self.bucket, &key))
+                .await
+                .result
+                .unwrap()
+                .metadata,
+        );
         assert!(version.is_some());
         DeleteObject {
             version,
@@ -125,7 +135,7 @@ impl Cluster {
     async fn delete_through(&self, node: usize, name: &str, request: DeleteObject) -> Result<(), StoreError> {
         let store = &self.nodes[node].store;
         store
-            .delete(&origin(), &self.bucket, &key(name), request)
+            .delete_object(&origin(), &self.bucket, &key(name), request)
             .await
             .map(drop)
     }
@@ -157,9 +167,7 @@ impl Cluster {
             &origin,
             &self.bucket,
             &target.key,
-            &target.upload,
-            completion,
-            condition,
+            CompleteUpload::new(&target.upload, completion, condition),
         );
         request.await.unwrap();
     }
@@ -180,7 +188,11 @@ impl Cluster {
 
         self.put(0, "source", &large(9)).await.unwrap();
         let store = &self.nodes[0].store;
-        let source = store.get_object(&self.bucket, &key("source")).await.unwrap();
+        let source = store
+            .get_object(GetObject::current(&self.bucket, &key("source")))
+            .await
+            .result
+            .unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -317,8 +329,9 @@ fn versioned_key_with_a_future_ballot_is_writable() {
             cluster.overwrite_in_every_way("blocked").await;
             let current = cluster.nodes[0]
                 .store
-                .head_object(&cluster.bucket, &key("blocked"))
-                .await;
+                .head_object(HeadObject::current(&cluster.bucket, &key("blocked")))
+                .await
+                .result;
             let request = DeleteObject {
                 version: VersionId::from_metadata(&current.unwrap().metadata),
                 ..DeleteObject::default()
@@ -346,8 +359,9 @@ fn default_retention_does_not_start_at_a_ballot_from_the_future() {
         cluster.put(0, "object", &SMALL).await.unwrap();
         let current = cluster.nodes[0]
             .store
-            .head_object(&cluster.bucket, &key("object"))
-            .await;
+            .head_object(HeadObject::current(&cluster.bucket, &key("object")))
+            .await
+            .result;
         let request = DeleteObject {
             version: VersionId::from_metadata(&current.unwrap().metadata),
             ..DeleteObject::default()
@@ -425,7 +439,7 @@ fn a_write_that_waits_for_a_confirmed_clock_is_not_dated_by_a_wrong_peer() {
             simulation.sleep(Duration::from_millis(300)).await;
             cluster.restart_with_clock(2, 0);
         };
-        let modified = tokio::join!(put, confirm).0.unwrap().modified;
+        let modified = tokio::join!(put, confirm).0.unwrap().info.modified;
         assert!(modified.ms() <= cluster.nodes[0].process.env().clock.wall_us() / 1000);
     });
 }

@@ -38,17 +38,17 @@ fn repeated_invocation_cannot_hide_or_add_content_addressing() {
             ..origin()
         };
         let [blobs, plain] = ["blobs", "plain"].map(|name| BucketName::parse(name).unwrap());
-        let request = first.create_content_addressed_bucket(&origin, &blobs, DELETABLE);
+        let request = first.create_bucket(&origin, &blobs, Some(DELETABLE));
         let bucket = request.await.unwrap();
-        assert_eq!(second.create_bucket(&origin, &blobs).await.unwrap(), bucket);
+        assert_eq!(second.create_bucket(&origin, &blobs, None).await.unwrap(), bucket);
         for store in [first, second] {
             assert_eq!(
                 store.settings(&bucket).await.unwrap().content_addressing(),
                 Some(DELETABLE)
             );
         }
-        first.create_bucket(&origin, &plain).await.unwrap();
-        let request = second.create_content_addressed_bucket(&origin, &plain, DELETABLE);
+        first.create_bucket(&origin, &plain, None).await.unwrap();
+        let request = second.create_bucket(&origin, &plain, Some(DELETABLE));
         assert_eq!(request.await, Err(StoreError::BucketAlreadyOwnedByYou));
     });
 }
@@ -58,9 +58,7 @@ fn salvage_keeps_content_addressing_when_settings_are_lost() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, 1).await;
         let (origin, name) = (origin(), BucketName::parse("blobs").unwrap());
-        let request = cluster.nodes[0]
-            .store
-            .create_content_addressed_bucket(&origin, &name, DELETABLE);
+        let request = cluster.nodes[0].store.create_bucket(&origin, &name, Some(DELETABLE));
         let bucket = request.await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let request = cluster.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));

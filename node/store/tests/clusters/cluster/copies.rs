@@ -10,7 +10,7 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectStore, PartTarget};
 use trellis_storage::BlockName;
 
 use super::slow_fetches::SECOND;
@@ -53,7 +53,11 @@ impl Cluster {
 
     pub(super) async fn copy_entire_object(&self, from: &str, to: &str) -> ObjectInfo {
         let (store, origin, to) = (&self.nodes[0].store, origin(), key(to));
-        let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
+        let source = store
+            .get_object(GetObject::current(&self.bucket, &key(from)))
+            .await
+            .result
+            .unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -65,6 +69,7 @@ impl Cluster {
             .copy_object(&origin, source, &self.bucket, &to, copy)
             .await
             .unwrap()
+            .info
     }
 
     /// Creates a multipart object whose parts `store_part` stores.
@@ -77,7 +82,12 @@ impl Cluster {
             let etag = store_part(PartTarget { key, upload, number }).await.etag;
             completion.parts.push(NamedPart { number, etag, checksum });
         }
-        let request = store.complete_upload(&origin, &self.bucket, &key, &upload, completion, WriteCondition::none());
+        let request = store.complete_upload(
+            &origin,
+            &self.bucket,
+            &key,
+            CompleteUpload::new(&upload, completion, WriteCondition::none()),
+        );
         request.await.unwrap();
     }
 
@@ -130,7 +140,11 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
         let bounds = [5, 40 * BLOCK_BYTES as u64, body.len() as u64];
         let copy_part = async |target: PartTarget| {
             let number = usize::from(target.number);
-            let source = store.get_object(bucket, &key("source")).await.unwrap();
+            let source = store
+                .get_object(GetObject::current(bucket, &key("source")))
+                .await
+                .result
+                .unwrap();
             let range = bounds[number - 1]..bounds[number];
             store
                 .copy_part(&origin(), source, range, bucket, &target)

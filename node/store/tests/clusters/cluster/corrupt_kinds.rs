@@ -12,10 +12,11 @@ use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, LAYOUTS};
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::multipart::{Completion, NamedPart};
-use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectAddress, ObjectStore, PartTarget};
 use trellis_storage::Change;
 
 use super::corrupt_versions::is_in;
@@ -76,7 +77,13 @@ impl Cluster {
             object: WriteCondition::none(),
         };
         let (small, parts) = (key("small"), key("parts"));
-        let request = store.put_annotation(origin, bucket, &small, annotation, Body::from_bytes(SMALL));
+        let request = store.put_annotation(
+            origin,
+            ObjectAddress::current(bucket, &small),
+            annotation,
+            Body::from_bytes(SMALL),
+            Bypass::None,
+        );
         request.await.unwrap();
         let upload = store.create_upload(origin, bucket, &parts, NewUpload::default());
         let target = PartTarget {
@@ -94,7 +101,12 @@ impl Cluster {
             ..Completion::default()
         };
         let condition = WriteCondition::none();
-        let request = store.complete_upload(origin, bucket, &parts, &target.upload, completion, condition);
+        let request = store.complete_upload(
+            origin,
+            bucket,
+            &parts,
+            CompleteUpload::new(&target.upload, completion, condition),
+        );
         request.await.unwrap();
 
         cluster.insert_item(item_key()).await;

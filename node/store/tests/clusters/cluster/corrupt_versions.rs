@@ -25,7 +25,7 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::versions::DeleteObject;
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_spec::row::{BucketId, Placement};
 use trellis_storage::salvage::Remains;
 use trellis_storage::{CORRUPT_VALUE, Change, RowsError, corrupt_key};
@@ -99,7 +99,7 @@ impl Cluster {
         let (origin, key, body) = (origin(), key(name), Body::from_bytes(body.clone()));
         let store = &self.nodes[0].store;
         let put = store.put_object(&origin, &self.bucket, &key, PutObject::default(), body);
-        VersionId::from_metadata(&put.await.unwrap().metadata).unwrap_or_else(VersionId::null)
+        VersionId::from_metadata(&put.await.unwrap().info.metadata).unwrap_or_else(VersionId::null)
     }
 
     pub(super) async fn delete_version(&self, name: &str, id: &VersionId, bypass: bool) -> Result<(), StoreError> {
@@ -110,7 +110,7 @@ impl Cluster {
         };
         let store = &self.nodes[0].store;
         store
-            .delete(&origin(), &self.bucket, &key(name), request)
+            .delete_object(&origin(), &self.bucket, &key(name), request)
             .await
             .map(drop)
     }
@@ -231,7 +231,7 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
         let (origin, name, hold) = (origin(), key("a"), LockChange::LegalHold(true));
         let request = cluster.nodes[0]
             .store
-            .change_lock(&origin, &cluster.bucket, &name, None, hold);
+            .change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         cluster.put(0, "b", &body(3)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
@@ -276,7 +276,13 @@ fn a_single_node_lists_and_deletes_a_version_whose_body_is_lost() {
 
             // The lock is part of the metadata, and still applies.
             let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("a"));
-            let hold = |is_on| store.change_lock(&origin, &cluster.bucket, &name, None, LockChange::LegalHold(is_on));
+            let hold = |is_on| {
+                store.change_lock(
+                    &origin,
+                    ObjectAddress::current(&cluster.bucket, &name),
+                    LockChange::LegalHold(is_on),
+                )
+            };
             hold(true).await.unwrap();
             assert_eq!(
                 cluster.delete_version("a", &old, true).await,
@@ -317,7 +323,7 @@ impl Cluster {
         let (origin, key, change) = (origin(), key(name), LockChange::LegalHold(is_on));
         let request = self.nodes[0]
             .store
-            .change_lock(&origin, &self.bucket, &key, None, change);
+            .change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change);
         request.await.unwrap();
     }
 }
@@ -420,7 +426,13 @@ fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full(
             name: AnnotationName::parse("note").unwrap(),
             object: WriteCondition::none(),
         };
-        let request = store.put_annotation(&origin, &cluster.bucket, &object, put, Body::from_bytes("text"));
+        let request = store.put_annotation(
+            &origin,
+            ObjectAddress::current(&cluster.bucket, &object),
+            put,
+            Body::from_bytes("text"),
+            Bypass::None,
+        );
         request.await.unwrap();
         cluster.corrupt_all(|key| is_in(key, INLINE_BODIES, b'a'));
         cluster.set_legal_hold("a", true).await;
@@ -428,7 +440,10 @@ fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full(
         cluster.nodes[0].durable.rows.set_full(true);
         while cluster.put(0, "b", &body(2)).await.is_ok() {}
         let listing = store
-            .list_annotations(&cluster.bucket, &object, AnnotationScan::first(10))
+            .list_annotations(
+                ObjectAddress::current(&cluster.bucket, &object),
+                AnnotationScan::first(10),
+            )
             .await;
         assert_eq!(listing.unwrap().entries.len(), 1);
     });

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use trellis_cluster::Limits;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
 use trellis_s3api::store::{NewUpload, ObjectStore};
@@ -74,12 +74,14 @@ impl Cluster {
                 self.delete(0, &sort).await.unwrap();
             }
             Table::Versions => {
-                let marker = store.delete(&origin, bucket, &key, DeleteObject::default()).await;
+                let marker = store
+                    .delete_object(&origin, bucket, &key, DeleteObject::default())
+                    .await;
                 let by_id = DeleteObject {
                     version: marker.unwrap().version,
                     ..DeleteObject::default()
                 };
-                store.delete(&origin, bucket, &key, by_id).await.unwrap();
+                store.delete_object(&origin, bucket, &key, by_id).await.unwrap();
             }
             Table::Uploads => {
                 let id = store
@@ -115,7 +117,7 @@ impl Cluster {
             Table::Versions => {
                 let from = VersionBound::Key(from);
                 let page = store
-                    .scan_versions(bucket, VersionScan { prefix, from, limit })
+                    .scan_versions(bucket, VersionScan::new(prefix, from, limit))
                     .await
                     .unwrap();
                 page.entries.iter().map(|entry| entry.key.to_string()).collect()
@@ -130,7 +132,7 @@ impl Cluster {
             }
             Table::Items => {
                 let page = store
-                    .read_live_items(bucket, "queue", &KeyRange::default(), limit)
+                    .read_items(bucket, "queue", &KeyRange::default(), limit, Tombstones::MayOmit)
                     .await
                     .unwrap();
                 let live = page

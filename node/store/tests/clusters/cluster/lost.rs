@@ -16,8 +16,8 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
-use trellis_s3api::store::versions::{DeleteObject, ObjectVersion, VersionBound, VersionScan};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
+use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectAddress, ObjectStore, PartTarget};
 use trellis_storage::BlockName;
 
 use super::repairs::REPAIR_ROUND;
@@ -33,7 +33,11 @@ fn body(filled_with: u8) -> Bytes {
 impl Cluster {
     pub(super) async fn copy_through(&self, node: usize, from: &str, to: &str) {
         let store = &self.nodes[node].store;
-        let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
+        let source = store
+            .get_object(GetObject::current(&self.bucket, &key(from)))
+            .await
+            .result
+            .unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -91,7 +95,12 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         };
         let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("film"));
         let condition = WriteCondition::none();
-        let request = store.complete_upload(&origin, &cluster.bucket, &name, &film, completion, condition);
+        let request = store.complete_upload(
+            &origin,
+            &cluster.bucket,
+            &name,
+            CompleteUpload::new(&film, completion, condition),
+        );
         request.await.unwrap();
         let (draft, _) = cluster.upload("draft", 7, body(3)).await;
         cluster.put(0, "good", &body(4)).await.unwrap();
@@ -295,13 +304,11 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
                 version: Some(version),
                 ..DeleteObject::default()
             };
-            store.delete(&origin, bucket, &key(name), request).await.unwrap();
+            store.delete_object(&origin, bucket, &key(name), request).await.unwrap();
         };
-        let null = ObjectVersion {
-            key: &key("legacy"),
-            version: &VersionId::null(),
-        };
-        let call = store.restore_version(&origin, bucket, null, WriteCondition::none());
+        let (legacy, null_id) = (key("legacy"), VersionId::null());
+        let null = ObjectAddress::by_id(bucket, &legacy, &null_id);
+        let call = store.restore_version(&origin, null, WriteCondition::none());
         call.await.unwrap();
         delete("legacy", VersionId::null()).await;
         for filled_with in [2, 2, 4] {
@@ -313,7 +320,12 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             ..Completion::default()
         };
         let (name, condition) = (key("film"), WriteCondition::none());
-        let call = store.complete_upload(&origin, bucket, &name, &film, completion, condition);
+        let call = store.complete_upload(
+            &origin,
+            bucket,
+            &name,
+            CompleteUpload::new(&film, completion, condition),
+        );
         call.await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
 
@@ -324,11 +336,7 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             lost.into_iter().map(|object| object.key).collect::<Vec<_>>()
         };
         assert_eq!(lost().await, ["film", "legacy", "noncurrent"]);
-        let scan = VersionScan {
-            prefix: String::new(),
-            from: VersionBound::Key(Bound::Unbounded),
-            limit: 10,
-        };
+        let scan = VersionScan::new(String::new(), VersionBound::Key(Bound::Unbounded), 10);
         let entries = store.scan_versions(bucket, scan).await.unwrap().entries;
         let versions = report_versioned_losses(&cluster.nodes[1].coordinator, 9).await.versions;
         let states = Vec::from_iter(

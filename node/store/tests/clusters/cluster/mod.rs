@@ -66,6 +66,7 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::peer::{Call, CallReply, Envelope};
@@ -290,7 +291,11 @@ impl Cluster {
         };
         let nodes_started: Vec<Node> = members.iter().map(start_empty).collect();
         let name = BucketName::parse("bucket").unwrap();
-        let bucket = nodes_started[0].store.create_bucket(&origin(), &name).await.unwrap();
+        let bucket = nodes_started[0]
+            .store
+            .create_bucket(&origin(), &name, None)
+            .await
+            .unwrap();
         Cluster {
             world,
             nodes: nodes_started,
@@ -329,8 +334,8 @@ impl Cluster {
 
     async fn delete(&self, node: usize, name: &str) -> Result<(), StoreError> {
         let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
-        let request = store.delete_object(&origin, &self.bucket, &key, WriteCondition::none());
-        request.await
+        let request = store.delete_object(&origin, &self.bucket, &key, DeleteObject::default());
+        request.await.map(drop)
     }
 }
 
@@ -434,7 +439,7 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
         set_full(&cluster.nodes, false);
         cluster.nodes[0]
             .store
-            .create_bucket(&origin(), &cluster.bucket.name)
+            .create_bucket(&origin(), &cluster.bucket.name, None)
             .await
             .unwrap();
     });

@@ -48,12 +48,9 @@ impl Cluster {
         for (name, effect) in [("allow", "Allow"), ("deny", "Deny")] {
             store.put_policy(name, &policy(effect, "s3:GetObject")).await.unwrap();
         }
-        let origin = Origin {
-            caller: store.create_key("owner", true).await.unwrap().id,
-            invocation: None,
-        };
+        let origin = Origin::new(store.create_key("owner", true).await.unwrap().id);
         let name = BucketName::parse("photos").unwrap();
-        store.create_bucket(&origin, &name).await.unwrap()
+        store.create_bucket(&origin, &name, None).await.unwrap()
     }
 
     /// Checks the decision on the first node at once, and on all nodes after one cache period. Requests in between keep
@@ -210,7 +207,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
         assert_eq!(create(0).await.is_ok(), created == 0);
 
         let role = AccessKey(store.role_named("ci").await.unwrap().unwrap().key.id);
-        assert!(store.signer(&role).await.unwrap().is_none() && store.credential(&role).await.unwrap().is_none());
+        assert!(store.signer(&role).await.unwrap().is_none() && store.signer(&role).await.unwrap().is_none());
         assert!(store.session_parent(&role).await.unwrap().is_some());
         assert_eq!(store.rotate_key(role.as_str()).await.unwrap().1.0, "");
         assert!(

@@ -77,7 +77,7 @@ fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable()
             assert_names_cause(cluster.put_if(node_index, "new", &SMALL, if_absent()).await);
             assert_names_cause(cluster.delete(node_index, "old").await);
             assert_names_cause(cluster.insert_any_item(node_index).await);
-            assert_names_cause(store.create_bucket(&origin(), &name).await);
+            assert_names_cause(store.create_bucket(&origin(), &name, None).await);
             assert_names_cause(store.create_key("key", false).await);
             assert_eq!(cluster.get(node_index, "old").await, Ok(SMALL));
         }

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use trellis_cluster::{Limits, Worker};
 use trellis_link::PeerId;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
-use trellis_s3api::store::{ByteStream, ObjectReader, ObjectStore};
+use trellis_s3api::store::{ByteStream, GetObject, ObjectStore};
 use trellis_storage::BlockName;
 
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
@@ -110,7 +110,12 @@ impl Cluster {
 
     async fn open_large_object(&self) -> ByteStream {
         let name = key("large");
-        let reader = self.nodes[FOURTH].store.get_object(&self.bucket, &name).await.unwrap();
+        let reader = self.nodes[FOURTH]
+            .store
+            .get_object(GetObject::current(&self.bucket, &name))
+            .await
+            .result
+            .unwrap();
         let size = reader.info().size;
         reader.read(0..size)
     }

@@ -11,7 +11,6 @@ use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_link::{Network, PeerId};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
-use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
@@ -177,7 +176,10 @@ impl Cluster {
                     version,
                     ..DeleteObject::default()
                 };
-                store.delete(&origin, bucket, &key(&name), request).await.unwrap();
+                store
+                    .delete_object(&origin, bucket, &key(&name), request)
+                    .await
+                    .unwrap();
             }
             let upload = store
                 .create_upload(&origin, &plain, &key(&name), NewUpload::default())
@@ -254,11 +256,7 @@ impl Cluster {
         })
         .await;
         self.request("ListObjectVersions", async |store| {
-            let mut scan = VersionScan {
-                prefix: String::new(),
-                from: VersionBound::Key(Unbounded),
-                limit: PAGE,
-            };
+            let mut scan = VersionScan::new(String::new(), VersionBound::Key(Unbounded), PAGE);
             while scan.limit > 0 {
                 let page = store.scan_versions(versioned, scan.clone()).await.unwrap();
                 (scan.from, scan.limit) = (page.resume.unwrap(), scan.limit - page.entries.len());
@@ -279,7 +277,7 @@ impl Cluster {
         })
         .await;
         self.request("ListBuckets", async |store| {
-            _ = store.list_buckets(&origin().caller).await.unwrap()
+            _ = store.buckets_of(&origin().caller).await.unwrap()
         })
         .await;
         // A simulated node has no admin API, so these make the queries on which its two reports are based.
@@ -357,7 +355,7 @@ impl Cluster {
 
 async fn create_bucket(store: &ClusterStore, name: &str) -> BucketInfo {
     store
-        .create_bucket(&origin(), &BucketName::parse(name).unwrap())
+        .create_bucket(&origin(), &BucketName::parse(name).unwrap(), None)
         .await
         .unwrap()
 }
@@ -366,13 +364,14 @@ async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Option<Ve
     let body = Body::from_bytes(format!("{}/{name}", bucket.name).into_bytes());
     let object = store
         .put_object(&origin(), bucket, &key(name), PutObject::default(), body)
-        .await;
+        .await
+        .map(|written| written.info);
     VersionId::from_metadata(&object.unwrap().metadata)
 }
 
 async fn delete(store: &ClusterStore, bucket: &BucketInfo, name: &str) {
     store
-        .delete_object(&origin(), bucket, &key(name), WriteCondition::none())
+        .delete_object(&origin(), bucket, &key(name), DeleteObject::default())
         .await
         .unwrap();
 }

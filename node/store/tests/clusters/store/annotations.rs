@@ -5,9 +5,10 @@ use trellis_s3api::body::Body;
 use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
-use trellis_s3api::store::{CopyObject, ObjectStore};
+use trellis_s3api::store::{CopyObject, GetObject, ObjectAddress, ObjectStore};
 
 use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
 use crate::fixtures::key;
@@ -19,12 +20,23 @@ impl Cluster {
             object: WriteCondition::none(),
         };
         let (object_name, text) = (key(object_name), Body::from_bytes(text.to_vec()));
-        let put = self.stores[0].put_annotation(&self.origin, &self.bucket, &object_name, put, text);
+        let put = self.stores[0].put_annotation(
+            &self.origin,
+            ObjectAddress::current(&self.bucket, &object_name),
+            put,
+            text,
+            Bypass::None,
+        );
         put.await.map(drop)
     }
 
     pub(super) async fn copy_to(&self, from: &str, to: &str) -> Result<(), StoreError> {
-        let source = self.stores[1].get_copy_source(&self.bucket, &key(from)).await?;
+        let from = key(from);
+        let get = GetObject {
+            is_copy_source: true,
+            ..GetObject::current(&self.bucket, &from)
+        };
+        let source = self.stores[1].get_object(get).await.result?;
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),

@@ -11,7 +11,7 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{GetObject, ObjectStore, PutObject};
 
 use super::collection_on_disk::{NodeRun, start_node_with};
 use crate::fixtures::origin;
@@ -36,7 +36,7 @@ async fn read(
     key: &ObjectKey,
     range: Range<usize>,
 ) -> Result<Vec<u8>, StoreError> {
-    let reader = node.store.get_object(bucket, key).await?;
+    let reader = node.store.get_object(GetObject::current(bucket, key)).await.result?;
     let chunks = reader.read(range.start as u64..range.end as u64);
     let chunks: Vec<_> = chunks.try_collect().await?;
     assert!(chunks.iter().all(|chunk| !chunk.is_empty()));
@@ -49,7 +49,7 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
     let node = start_node_with(dir.path(), &Arc::default(), BLOCK_BYTES);
     let origin = origin();
     let name = BucketName::parse("bucket").unwrap();
-    let bucket = node.store.create_bucket(&origin, &name).await.unwrap();
+    let bucket = node.store.create_bucket(&origin, &name, None).await.unwrap();
     let key = ObjectKey::parse("large").unwrap();
     let body: Vec<u8> = (0_u32..250_000).flat_map(u32::to_le_bytes).collect();
     let put = node.store.put_object(

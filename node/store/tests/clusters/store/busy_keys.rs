@@ -20,7 +20,7 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::listing::{Entry, Query, list_objects};
 use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api::tags::HEADER as TAGS;
 use trellis_spec::register::{Accepted, Cell as Register, Content, Fetch, OpId};
 use trellis_spec::stamp::Stamp;
@@ -92,6 +92,7 @@ impl Cluster {
             match self.stores[node]
                 .put_object(&self.origin, &self.bucket, &key, put, body)
                 .await
+                .map(|written| written.info)
             {
                 Ok(_) => successes += 1,
                 Err(_) => failures += 1,
@@ -108,7 +109,7 @@ impl Cluster {
         self.within(20, "ListObjectVersions", self.version_ids(node)).await;
         let change = InternalMetadataChange::from([(TAGS.to_owned(), Some(format!("node={node}")))]);
         let key = key("hot");
-        let request = store.change_beside(&self.origin, &self.bucket, &key, change);
+        let request = store.change_internal_metadata(&self.origin, ObjectAddress::current(&self.bucket, &key), change);
         self.within(40, "PutObjectTagging", request).await;
     }
 
@@ -118,7 +119,7 @@ impl Cluster {
             ..DeleteObject::default()
         };
         let key = key("key");
-        let request = self.stores[node].delete(&self.origin, &self.bucket, &key, delete);
+        let request = self.stores[node].delete_object(&self.origin, &self.bucket, &key, delete);
         request.await.unwrap();
     }
 
@@ -224,7 +225,10 @@ fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version
             for number in 0..20 {
                 if client < 3 {
                     let change = InternalMetadataChange::from([(TAGS.to_owned(), Some(format!("{client}={number}")))]);
-                    store.change_beside(origin, bucket, key, change).await.unwrap();
+                    store
+                        .change_internal_metadata(origin, ObjectAddress::current(bucket, key), change)
+                        .await
+                        .unwrap();
                 } else {
                     let mut put = PutObject::default();
                     put.condition.if_match = Some(EtagSet::Any);
@@ -270,7 +274,7 @@ fn versions_are_listed_through_every_node_after_concurrent_writes() {
         let results: Vec<_> = puts.buffer_unordered(6).collect().await;
         for node in 0..3 {
             let ids = cluster.within(20, "listing", cluster.version_ids(node)).await;
-            let mut acknowledged = results.iter().flatten();
+            let mut acknowledged = results.iter().flatten().map(|written| &written.info);
             assert!(acknowledged.all(|info| ids.contains(&VersionId::from_metadata(&info.metadata).unwrap())));
         }
     });

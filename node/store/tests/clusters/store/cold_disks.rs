@@ -13,10 +13,11 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::query::Filter;
-use trellis_s3api::store::ObjectStore;
-use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::search::Search;
+use trellis_s3api::store::{HeadObject, ObjectStore};
+use trellis_s3api_testing::changes::all_changes;
 use trellis_s3api_testing::conformance::{run_all, run_versioning};
 use trellis_spec::layout::{Member, initial};
 use trellis_storage::{ColdCache, MemoryBlockDisk, MemoryDisk};
@@ -91,7 +92,7 @@ fn no_search_or_request_for_items_blocks_its_thread() {
     Simulation::run(1, |simulation| async move {
         let (stores, _) = strict_nodes(&simulation);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let item_key = |number: usize| ItemKey {
             partition: "inbox".to_owned(),
             sort: format!("{number:02}"),
@@ -111,7 +112,10 @@ fn no_search_or_request_for_items_blocks_its_thread() {
         }
         assert!(store.read_item(&bucket, &item_key(0)).await.unwrap().is_some());
         let range = KeyRange::default();
-        let items = store.read_items(&bucket, "inbox", &range, 100).await.unwrap();
+        let items = store
+            .read_items(&bucket, "inbox", &range, 100, Tombstones::Include)
+            .await
+            .unwrap();
         let index = store.read_index(&bucket, &range, 100).await.unwrap();
         let search = Search {
             prefix: String::new(),
@@ -133,8 +137,9 @@ fn an_overloaded_disk_rejects_cold_reads_and_does_not_delay_cached_ones() {
         let head = || async {
             let started = cluster.simulation.now();
             cluster.stores[1]
-                .head_object(&cluster.bucket, &key("small"))
+                .head_object(HeadObject::current(&cluster.bucket, &key("small")))
                 .await
+                .result
                 .unwrap();
             cluster.simulation.now() - started
         };
@@ -206,7 +211,7 @@ fn writes_that_overloaded_disks_reject_do_not_enlarge_markers() {
             cluster.sleep(Duration::from_secs(1)).await;
             let range = KeyRange::default();
             let poll = store.poll_range(bucket, "inbox", &range, None, Duration::from_secs(1));
-            poll.await.unwrap().unwrap().marker.len()
+            all_changes(poll).await.unwrap().unwrap().marker.len()
         };
         // The row of an item with this many values is only in the log.
         for number in 0..60 {

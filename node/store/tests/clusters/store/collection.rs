@@ -17,7 +17,8 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
-use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockName, Body, Manifest, Object, Row};
@@ -26,7 +27,7 @@ use trellis_store::ClusterStore;
 use trellis_store::common::index::BucketIndex;
 
 use super::start;
-use crate::fixtures::{disk_without_shares, get, key, member, origin};
+use crate::fixtures::{disk_without_shares, get, key, member, open, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
 /// Longer than the upload timeout, the clock skew, the grace period and several collector rounds together.
@@ -89,7 +90,7 @@ impl Cluster {
         };
         let stores: Vec<ClusterStore> = (0..count).map(boot).collect();
         let name = BucketName::parse("bucket").unwrap();
-        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
         Cluster {
             simulation,
             network,
@@ -125,8 +126,9 @@ impl Cluster {
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
         let condition = WriteCondition::none();
         self.stores[0]
-            .delete_object(&self.origin, &self.bucket, &key(name), condition)
+            .delete_object(&self.origin, &self.bucket, &key(name), DeleteObject::current(condition))
             .await
+            .map(drop)
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
@@ -162,8 +164,9 @@ impl Cluster {
             ..Completion::default()
         };
         let condition = WriteCondition::none();
+        let request = CompleteUpload::new(upload, completion, condition);
         self.stores[0]
-            .complete_upload(&self.origin, &self.bucket, &key(name), upload, completion, condition)
+            .complete_upload(&self.origin, &self.bucket, &key(name), request)
             .await
             .unwrap();
     }
@@ -294,7 +297,7 @@ fn download_fails_if_its_blocks_are_collected_meanwhile() {
         let cluster = Cluster::start(simulation).await;
         let old = bytes(1, 40);
         cluster.put("a", &old).await.unwrap();
-        let reader = cluster.stores[1].get_object(&cluster.bucket, &key("a")).await.unwrap();
+        let reader = open(&cluster.stores[1], &cluster.bucket, "a").await.unwrap();
         let mut stream = reader.read(0..old.len() as u64);
         let first = stream.next().await.unwrap().unwrap();
         assert_eq!(first[..], old[..first.len()]);
@@ -324,7 +327,7 @@ fn download_of_a_deleted_multipart_object_continues_during_the_grace_period() {
         }
         cluster.complete("a", &upload, &parts).await;
         cluster.sleep(COLLECTION_TIME).await;
-        let reader = cluster.stores[1].get_object(&cluster.bucket, &key("a")).await.unwrap();
+        let reader = open(&cluster.stores[1], &cluster.bucket, "a").await.unwrap();
         let size = reader.info().size;
         let mut stream = reader.read(0..size);
         let mut received = stream.next().await.unwrap().unwrap().len();

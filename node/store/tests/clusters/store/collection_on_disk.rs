@@ -13,7 +13,8 @@ use trellis_link::{Lane, LinkError, Message, Network, PeerId};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject, read_as_body};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject, read_as_body};
 use trellis_spec::layout::{Knowledge, initial};
 use trellis_spec::peer::Peer;
 use trellis_storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
@@ -120,12 +121,12 @@ async fn collection_resumes_after_the_process_is_killed() {
     let origin = origin();
     let mut node = start_node(dir.path(), &ahead_us);
     let name = BucketName::parse("bucket").unwrap();
-    let bucket = node.store.create_bucket(&origin, &name).await.unwrap();
+    let bucket = node.store.create_bucket(&origin, &name, None).await.unwrap();
     put(&node, &origin, &bucket, "old", 10).await;
     put(&node, &origin, &bucket, "kept", 12).await;
     let condition = WriteCondition::none();
     node.store
-        .delete_object(&origin, &bucket, &key("old"), condition)
+        .delete_object(&origin, &bucket, &key("old"), DeleteObject::current(condition))
         .await
         .unwrap();
     assert_eq!(files(&blocks), 5, "one block is shared");
@@ -147,7 +148,12 @@ async fn collection_resumes_after_the_process_is_killed() {
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
     node.collector.round().await;
     assert_eq!(files(&blocks), 3);
-    let reader = node.store.get_object(&bucket, &key("kept")).await.unwrap();
+    let reader = node
+        .store
+        .get_object(GetObject::current(&bucket, &key("kept")))
+        .await
+        .result
+        .unwrap();
     assert_eq!(reader.info().size, 3 * BLOCK_BYTES as u64);
     let mut body = read_as_body(reader, None);
     while let trellis_s3api::body::BodyItem::Data(_) = body.next().await.unwrap() {}

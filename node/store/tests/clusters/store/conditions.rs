@@ -27,7 +27,10 @@ impl Cluster {
             ..PutObject::default()
         };
         let name = key("object");
-        self.stores[0].put_object(&origin, &self.bucket, &name, put, body).await
+        self.stores[0]
+            .put_object(&origin, &self.bucket, &name, put, body)
+            .await
+            .map(|written| written.info)
     }
 }
 

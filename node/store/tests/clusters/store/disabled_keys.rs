@@ -26,7 +26,7 @@ async fn is_accepted_by_earlier_releases(store: &ClusterStore, key: &AccessKey) 
 async fn is_accepted(stores: &[ClusterStore], key: &AccessKey) -> bool {
     let expected = is_accepted_by_earlier_releases(&stores[0], key).await;
     for store in stores {
-        assert_eq!(store.credential(key).await.unwrap().is_some(), expected);
+        assert_eq!(store.signer(key).await.unwrap().is_some(), expected);
         assert_eq!(store.key_uncached(key).await.unwrap().is_some(), expected);
         assert!(store.has_key(key).await.unwrap());
     }
@@ -39,12 +39,9 @@ fn disabled_owner_and_its_children_are_rejected_everywhere_until_it_is_enabled()
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let store = &stores[0];
         let owner = store.create_key("owner", true).await.unwrap().id;
-        let origin = Origin {
-            caller: owner.clone(),
-            invocation: None,
-        };
+        let origin = Origin::new(owner.clone());
         let bucket = store
-            .create_bucket(&origin, &BucketName::parse("photos").unwrap())
+            .create_bucket(&origin, &BucketName::parse("photos").unwrap(), None)
             .await
             .unwrap();
         let create_child = async |name: &str| {
@@ -94,7 +91,7 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
         }
         store.disable_key(id, Authority::Operator).await.unwrap();
         assert!(
-            stores[2].credential(&key).await.is_err(),
+            stores[2].signer(&key).await.is_err(),
             "a node without a quorum accepts no key"
         );
         assert!(store.stale_key(&key).unwrap().is_none());
@@ -108,7 +105,7 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
         assert!(!is_accepted(&stores[..2], &key).await);
 
         store.enable_key(id, Authority::Operator).await.unwrap();
-        assert_eq!(store.credential(&key).await.unwrap().unwrap().secret, secret);
+        assert_eq!(store.signer(&key).await.unwrap().unwrap().credential.secret, secret);
         assert_eq!(store.key_uncached(&key).await.unwrap().unwrap().ends_ms, second_expiry);
     });
 }

@@ -23,7 +23,7 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo};
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::{Scan, UploadId};
-use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectReader, ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::{CompleteUpload, GetObject, HeadObject, NewUpload, ObjectStore, PartTarget, PutObject};
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, BlockName, Body, Manifest, PartRef, Row};
 use trellis_storage::Change;
@@ -71,7 +71,7 @@ impl Cluster {
                 secret: SecretKey::new(CUSTOMER_KEY),
             },
         };
-        let (seal, key) = Seal::with_scheme(&self.stores[0], scheme, method, &wrapping);
+        let (seal, key) = Seal::new(&self.stores[0], scheme, method, &wrapping);
         let metadata = Metadata {
             beside: seal.to_internal_metadata(),
             ..Metadata::default()
@@ -88,10 +88,15 @@ impl Cluster {
     ) -> Result<ObjectInfo, StoreError> {
         let (metadata, body_key) = self.seal(scheme, method).await;
         let body = Incoming::from_bytes(bytes.to_vec()).encrypted(Some(&body_key));
-        let put = PutObject { metadata, condition };
+        let put = PutObject {
+            metadata,
+            condition,
+            is_form: false,
+        };
         self.stores[0]
             .put_object(&self.origin, &self.bucket, &key(name), put, body)
             .await
+            .map(|written| written.info)
     }
 
     async fn put_with_customer_key(&self, name: &str, bytes: &[u8]) -> ObjectInfo {
@@ -102,9 +107,12 @@ impl Cluster {
     }
 
     async fn get_with_customer_key(&self, name: &str) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
-        let mut reader = self.stores[1].get_object(&self.bucket, &key(name)).await?;
+        let mut reader = self.stores[1]
+            .get_object(GetObject::current(&self.bucket, &key(name)))
+            .await
+            .result?;
         let seal = Seal::from_metadata(&reader.info().metadata).unwrap().unwrap();
-        reader.try_unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
+        reader.unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
         let info = reader.info().clone();
         let chunks: Vec<_> = reader.read(0..info.size).try_collect().await?;
         Ok((info, chunks.concat()))
@@ -153,8 +161,9 @@ impl Cluster {
             customer_key,
         };
         self.stores[0]
-            .complete_upload_with_key(&self.origin, &self.bucket, &key(name), request)
+            .complete_upload(&self.origin, &self.bucket, &key(name), request)
             .await
+            .map(|written| written.info)
     }
 
     fn address(&self, name: &str) -> Address {
@@ -185,7 +194,7 @@ fn is_rejected<T>(result: &Result<T, StoreError>) -> bool {
 fn rows_hold_no_checksum_etag_or_key_digest() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        assert_eq!(cluster.stores[0].scheme().await, Scheme::Gcm);
+        assert_eq!(cluster.stores[0].scheme(), Scheme::Gcm);
         let named_key = Method::Named {
             id: DEFAULT_KEY.to_owned(),
             bucket_key: false,
@@ -202,8 +211,9 @@ fn rows_hold_no_checksum_etag_or_key_digest() {
                 assert!(!row.contains(secret), "{secret} in {row}");
             }
             let name = key("a");
-            let head = cluster.stores[1].head_object_with_key(&cluster.bucket, &name, customer_key.as_ref());
-            assert_eq!(head.await, Ok(info));
+            let head = cluster.stores[1]
+                .head_object(HeadObject::current(&cluster.bucket, &name).with_checksums(customer_key.as_ref()));
+            assert_eq!(head.await.result, Ok(info));
         }
     });
 }
@@ -415,7 +425,7 @@ fn multipart_checksums_need_the_customer_key_in_both_schemes() {
             ];
             for customer_key in [Some(customer()), None] {
                 let (store, name) = (&cluster.stores[1], key("a"));
-                let request = store.list_parts_with_key(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
+                let request = store.list_parts(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
                 let entries = request.await.unwrap().parts;
                 assert_eq!(entries[1].etag, parts[1].etag);
                 let is_readable = scheme == Scheme::Ctr || customer_key.is_some();

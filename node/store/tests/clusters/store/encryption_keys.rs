@@ -7,7 +7,7 @@ use trellis_cluster::Limits;
 use trellis_cluster::object_row;
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
-use trellis_s3api::encryption::{DEFAULT_KEY, KeyRing, Method, Seal, SecretKey};
+use trellis_s3api::encryption::{DEFAULT_KEY, KeyRing, Method, Scheme, Seal, SecretKey};
 use trellis_s3api::error::StoreError;
 use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Annotation, BlockName, Body, BucketId, Inline, NeededBy, Object, Row};
@@ -81,7 +81,7 @@ async fn rows_under(store: &ClusterStore, name: &str) -> [Content<Row>; 2] {
         bucket_key: false,
         context: None,
     };
-    let (seal, _) = Seal::new(store, method, &wrapping);
+    let (seal, _) = Seal::new(store, Scheme::Ctr, method, &wrapping);
     let object = Object {
         version: store.coordinator.fresh_version(),
         modified_ms: 0,

@@ -14,7 +14,10 @@ use trellis_s3api::object::{InternalMetadataChange, Metadata};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{
+    CompleteUpload, CopyObject, GetObject, NewUpload, ObjectAddress, ObjectStore, PartTarget, PutObject,
+};
 use trellis_s3api::tags;
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{ClusterStore, SecretWrapping, WebhookProgress};
@@ -47,7 +50,7 @@ fn each_change_to_an_object_has_its_event_type() {
         let store = ClusterStore::with_events(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
         let store = store.with_lifecycle_day(DAY_MS);
         let (origin, name) = (origin(), BucketName::parse("bucket").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let settings = [(Setting::Notification, NOTIFICATION), (Setting::Lifecycle, LIFECYCLE)];
         let settings = SettingsChange::from(settings.map(|(setting, text)| (setting, Some(text.to_owned()))));
         store.change_settings(&origin, &bucket, settings).await.unwrap();
@@ -58,10 +61,23 @@ fn each_change_to_an_object_has_its_event_type() {
             .await
             .unwrap();
         store
-            .post_object(&origin, &bucket, &form, PutObject::default(), body())
+            .put_object(
+                &origin,
+                &bucket,
+                &form,
+                PutObject {
+                    is_form: true,
+                    ..PutObject::default()
+                },
+                body(),
+            )
             .await
             .unwrap();
-        let source = store.get_object(&bucket, &form).await.unwrap();
+        let source = store
+            .get_object(GetObject::current(&bucket, &form))
+            .await
+            .result
+            .unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -88,7 +104,12 @@ fn each_change_to_an_object_has_its_event_type() {
             }],
             ..Completion::default()
         };
-        let request = store.complete_upload(&origin, &bucket, &a, &upload, completion, WriteCondition::none());
+        let request = store.complete_upload(
+            &origin,
+            &bucket,
+            &a,
+            CompleteUpload::new(&upload, completion, WriteCondition::none()),
+        );
         request.await.unwrap();
         for (header, value) in [
             (tags::HEADER, Some("a=b")),
@@ -97,10 +118,13 @@ fn each_change_to_an_object_has_its_event_type() {
             ("x-other", Some("has no event")),
         ] {
             let change = InternalMetadataChange::from([(header.to_owned(), value.map(str::to_owned))]);
-            store.change_beside(&origin, &bucket, &a, change).await.unwrap();
+            store
+                .change_internal_metadata(&origin, ObjectAddress::current(&bucket, &a), change)
+                .await
+                .unwrap();
         }
         store
-            .delete_object(&origin, &bucket, &a, WriteCondition::none())
+            .delete_object(&origin, &bucket, &a, DeleteObject::default())
             .await
             .unwrap();
         let lifecycle = Box::pin(store.clone().run_lifecycle_worker());
@@ -130,7 +154,7 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let stores = three_nodes(&simulation, &network);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         store
             .create_upload(&origin, &bucket, &key("a"), NewUpload::default())
             .await

@@ -14,7 +14,7 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::annotations::AnnotationScan;
 use trellis_s3api::store::listing::{Entry, Query, list_objects};
 use trellis_s3api::store::scan::UploadBound;
-use trellis_s3api::store::{ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PartTarget, PutObject};
 use trellis_spec::row::Row;
 use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::index::BucketIndex;
@@ -55,7 +55,8 @@ fn copy_has_the_annotations_of_the_current_version() {
             for name in ["first", "second"] {
                 cluster.copy_to("source", name).await.unwrap();
                 let copy = key(name);
-                let listing = cluster.stores[0].list_annotations(&cluster.bucket, &copy, AnnotationScan::first(9));
+                let listing = cluster.stores[0]
+                    .list_annotations(ObjectAddress::current(&cluster.bucket, &copy), AnnotationScan::first(9));
                 assert_eq!(listing.await.unwrap().entries.len(), 1, "{name}");
             }
         });

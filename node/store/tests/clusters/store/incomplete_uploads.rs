@@ -13,7 +13,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
-use trellis_s3api::store::{ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, ObjectStore, PartTarget};
 
 use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes, limits};
 use crate::fixtures::key;
@@ -34,8 +34,12 @@ impl Cluster {
             ..Completion::default()
         };
         let (key, condition) = (key("a"), WriteCondition::none());
-        let request =
-            self.stores[node].complete_upload(&self.origin, &self.bucket, &key, upload, completion, condition);
+        let request = self.stores[node].complete_upload(
+            &self.origin,
+            &self.bucket,
+            &key,
+            CompleteUpload::new(upload, completion, condition),
+        );
         request.await.map(drop)
     }
 
@@ -44,7 +48,9 @@ impl Cluster {
     }
 
     async fn is_open(&self, upload: &UploadId) -> bool {
-        let parts = self.stores[1].list_parts(&self.bucket, &key("a"), upload, 0, 10).await;
+        let parts = self.stores[1]
+            .list_parts(&self.bucket, &key("a"), upload, 0, 10, None)
+            .await;
         match parts {
             Ok(_) => true,
             Err(StoreError::NoSuchUpload) => false,

@@ -14,8 +14,9 @@ use trellis_s3api::encryption::{Method, Scheme};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::Etag;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
-use trellis_s3api::store::{NewUpload, ObjectStore, PutObject};
+use trellis_s3api::store::{CompleteUpload, HeadObject, NewUpload, ObjectAddress, ObjectStore, PutObject};
 
 use super::collection::Cluster;
 use super::encryption::completion;
@@ -48,7 +49,14 @@ fn office_key_method() -> Method {
 impl Cluster {
     async fn put_with_office_key(&self, condition: WriteCondition) -> Result<(), StoreError> {
         let (metadata, body_key) = self.seal(Scheme::Gcm, office_key_method()).await;
-        let (put, body) = (PutObject { metadata, condition }, Body::from_bytes("new"));
+        let (put, body) = (
+            PutObject {
+                metadata,
+                condition,
+                is_form: false,
+            },
+            Body::from_bytes("new"),
+        );
         let body = body.encrypted(Some(&body_key));
         let result = self.stores[0]
             .put_object(&self.origin, &self.bucket, &key("a"), put, body)
@@ -59,9 +67,18 @@ impl Cluster {
     /// The ETag of the object and the number of its annotations.
     async fn visible_state(&self) -> (Etag, usize) {
         let (store, name) = (&self.stores[1], key("a"));
-        let annotations = store.list_annotations(&self.bucket, &name, AnnotationScan::first(10));
+        let annotations =
+            store.list_annotations(ObjectAddress::current(&self.bucket, &name), AnnotationScan::first(10));
         let count = annotations.await.unwrap().entries.len();
-        (store.head_object(&self.bucket, &name).await.unwrap().etag, count)
+        (
+            store
+                .head_object(HeadObject::current(&self.bucket, &name))
+                .await
+                .result
+                .unwrap()
+                .etag,
+            count,
+        )
     }
 }
 
@@ -93,7 +110,12 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
                     cluster.put_with_office_key(WriteCondition { if_match, ..none }).await
                 }
                 Write::Complete => {
-                    let request = store.complete_upload(origin, bucket, &name, &upload, completion(&parts), none);
+                    let request = store.complete_upload(
+                        origin,
+                        bucket,
+                        &name,
+                        CompleteUpload::new(&upload, completion(&parts), none),
+                    );
                     request.await.map(drop)
                 }
                 Write::Annotate => {
@@ -101,7 +123,13 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
                         name: AnnotationName::parse("note").unwrap(),
                         object: none,
                     };
-                    let request = store.put_annotation(origin, bucket, &name, put, Body::from_bytes("new"));
+                    let request = store.put_annotation(
+                        origin,
+                        ObjectAddress::current(bucket, &name),
+                        put,
+                        Body::from_bytes("new"),
+                        Bypass::None,
+                    );
                     request.await.map(drop)
                 }
             }

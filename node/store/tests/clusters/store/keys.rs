@@ -16,7 +16,7 @@ use super::{ClusterStore, member, three_nodes};
 
 /// The secret with which this node verifies signatures.
 async fn secret(store: &ClusterStore, key: &AccessKey) -> Secret {
-    store.credential(key).await.unwrap().unwrap().secret
+    store.signer(key).await.unwrap().unwrap().credential.secret
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
                 stores[1].delete_key(id.as_str()).await
             };
             let (rotation, deleted) = tokio::join!(stores[0].rotate_key(id.as_str()), delete);
-            let exists = stores[2].credential(&id).await.unwrap().is_some();
+            let exists = stores[2].signer(&id).await.unwrap().is_some();
             match deleted {
                 Ok(()) => assert!(!exists),
                 Err(KeyError::RenewedMeanwhile(_)) => assert!(exists && rotation.is_ok()),
@@ -123,17 +123,15 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let (store, name) = (&stores[0], BucketName::parse("photos").unwrap());
         let parent = store.create_key("parent", true).await.unwrap().id;
-        let origin = Origin {
-            caller: parent.clone(),
-            invocation: None,
-        };
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let origin = Origin::new(parent.clone());
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
         let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
         // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it
         // immediately.
         let child_rate = async || {
-            let rate = async |store: &ClusterStore| store.credential(&child).await.unwrap().map(|found| found.rate);
+            let rate =
+                async |store: &ClusterStore| store.signer(&child).await.unwrap().map(|found| found.credential.rate);
             let local = rate(store).await;
             simulation
                 .sleep(Duration::from_millis(Limits::default().control_cache_ms))

@@ -79,7 +79,7 @@ fn due_objects_and_uploads_expire_and_an_overwrite_resets_the_age() {
 /// Creates a bucket whose objects with these prefixes are due immediately.
 async fn expiring_bucket(store: &ClusterStore, name: &str, versioning: Versioning, prefixes: &[&str]) -> BucketInfo {
     let bucket = store
-        .create_bucket(&origin(), &BucketName::parse(name).unwrap())
+        .create_bucket(&origin(), &BucketName::parse(name).unwrap(), None)
         .await
         .unwrap();
     let action = "<Status>Enabled</Status><Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";

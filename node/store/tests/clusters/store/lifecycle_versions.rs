@@ -15,7 +15,7 @@ use trellis_s3api::object::lock::{Bypass, LockChange, Mode, Retention};
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::versions::{DeleteObject, ListedVersion, VersionBound, VersionScan};
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{ClusterStore, SecretWrapping};
 
@@ -68,7 +68,7 @@ async fn versions(store: &ClusterStore, bucket: &BucketInfo) -> Vec<ListedVersio
     let (mut entries, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {
         let (prefix, limit) = (String::new(), 1000);
-        let page = store.scan_versions(bucket, VersionScan { prefix, from, limit });
+        let page = store.scan_versions(bucket, VersionScan::new(prefix, from, limit));
         let page = page.await.unwrap();
         entries.extend(page.entries);
         next = page.resume;
@@ -99,7 +99,7 @@ async fn three_nodes_with_versioning(simulation: &Simulation) -> (SimulatedNetwo
     let network = SimulatedNetwork::new(simulation, Faults::none());
     let stores = three_nodes(simulation, &network);
     let name = BucketName::parse("bucket").unwrap();
-    let bucket = stores[0].create_bucket(&origin(), &name).await.unwrap();
+    let bucket = stores[0].create_bucket(&origin(), &name, None).await.unwrap();
     change_setting(&stores[0], &bucket, Setting::Versioning, Versioning::Enabled.document()).await;
     (network, stores, bucket)
 }
@@ -189,7 +189,7 @@ fn delete_markers_do_not_displace_retained_versions() {
         }
         for _ in 0..5 {
             store
-                .delete(&origin, &bucket, &name, DeleteObject::default())
+                .delete_object(&origin, &bucket, &name, DeleteObject::default())
                 .await
                 .unwrap();
         }
@@ -213,7 +213,10 @@ fn locked_versions_are_skipped_without_writes_until_their_locks_end() {
         let retention = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         for (size, lock) in [(1, LockChange::LegalHold(true)), (2, retention)] {
             put(store, &bucket, "a", size).await;
-            store.change_lock(&origin, &bucket, &name, None, lock).await.unwrap();
+            store
+                .change_lock(&origin, ObjectAddress::current(&bucket, &name), lock)
+                .await
+                .unwrap();
         }
         put(store, &bucket, "a", 3).await;
         put(store, &bucket, "a", 4).await;
@@ -251,7 +254,7 @@ fn a_version_that_becomes_current_after_the_listing_is_kept() {
             ..DeleteObject::default()
         };
         stores[1]
-            .delete(&origin(), &bucket, &current.key, request)
+            .delete_object(&origin(), &bucket, &current.key, request)
             .await
             .unwrap();
         simulation.sleep(SHORT_DAY).await;
@@ -269,7 +272,9 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
             let (network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
             let (client, origin, name) = (&stores[1], origin(), key("a"));
             put(client, &bucket, "a", 1).await;
-            let marker = client.delete(&origin, &bucket, &name, DeleteObject::default()).await;
+            let marker = client
+                .delete_object(&origin, &bucket, &name, DeleteObject::default())
+                .await;
             set_rule(client, &bucket, EXPIRE_NONCURRENT).await;
             simulation.sleep(3 * SHORT_DAY).await;
             for peer in [2, 3] {
@@ -282,7 +287,7 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
                 version: marker.unwrap().version,
                 ..DeleteObject::default()
             };
-            client.delete(&origin, &bucket, &name, request).await.unwrap();
+            client.delete_object(&origin, &bucket, &name, request).await.unwrap();
             let is_recovered = get(client, &bucket, "a").await.is_ok();
             simulation.sleep(SHORT_DAY / 4).await;
             let expected: &[_] = if is_recovered { &[Some(1)] } else { &[] };
@@ -300,7 +305,7 @@ fn transitions_change_only_the_storage_class() {
     Simulation::run(5, |simulation| async move {
         let (_network, stores, versioned) = three_nodes_with_versioning(&simulation).await;
         let (store, name) = (&stores[0], BucketName::parse("plain").unwrap());
-        let plain = store.create_bucket(&origin(), &name).await.unwrap();
+        let plain = store.create_bucket(&origin(), &name, None).await.unwrap();
         let noncurrent = "<NoncurrentVersionTransition><NoncurrentDays>1</NoncurrentDays>\
             <StorageClass>STANDARD_IA</StorageClass></NoncurrentVersionTransition>";
         for bucket in [&plain, &versioned] {

@@ -11,7 +11,7 @@ use trellis_s3api::encryption::{Method, Scheme};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange, Mode, Retention};
 use trellis_s3api::object::{InternalMetadataChange, Timestamp};
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{PublicObjects, SecretError};
 
@@ -49,7 +49,8 @@ async fn put_encrypted(cluster: &Cluster, encryption_key: &str) -> Result<(), St
 /// Changes the lock of the current version of `a`.
 async fn lock(cluster: &Cluster, change: LockChange) -> Result<(), StoreError> {
     let name = key("a");
-    let request = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &name, None, change);
+    let request =
+        cluster.stores[0].change_lock(&cluster.origin, ObjectAddress::current(&cluster.bucket, &name), change);
     request.await.map(drop)
 }
 
@@ -153,7 +154,10 @@ fn a_noncurrent_version_keeps_its_bucket_and_its_public_acl_is_found() {
         let (store, origin, bucket) = (&cluster.stores[0], &cluster.origin, &cluster.bucket);
         assert_eq!(store.find_public_object(bucket).await, Ok(PublicObjects::None));
         let public = InternalMetadataChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
-        store.change_beside(origin, bucket, &key("a"), public).await.unwrap();
+        store
+            .change_internal_metadata(origin, ObjectAddress::current(bucket, &key("a")), public)
+            .await
+            .unwrap();
         cluster.delete("a").await.unwrap();
         let found = store.find_public_object(bucket).await;
         assert_eq!(found, Ok(PublicObjects::Found("a".to_owned())));

@@ -33,7 +33,7 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
         let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
         let store = start(&network, &simulation.node("one"), &limits, &layout, &member(1), disks);
         let (origin, name) = (origin(), BucketName::parse("large").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
 
         let times = Arc::new(Mutex::new(Vec::new()));
         let read_times = times.clone();
@@ -44,7 +44,7 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
         let size = u64::from(BLOCKS) * BLOCK_BYTES as u64;
         let (key, body) = (key("large"), Body::from_stream(Box::pin(blocks), size));
         let request = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
-        assert_eq!(request.await.unwrap().size, size);
+        assert_eq!(request.await.unwrap().info.size, size);
 
         let times = times.lock();
         times.iter().filter(|time| **time == times[0]).count()

@@ -22,11 +22,8 @@ fn photos() -> BucketName {
 }
 
 async fn create(store: &ClusterStore) {
-    let origin = Origin {
-        caller: key("owner"),
-        invocation: None,
-    };
-    store.create_bucket(&origin, &photos()).await.unwrap();
+    let origin = Origin::new(key("owner"));
+    store.create_bucket(&origin, &photos(), None).await.unwrap();
 }
 
 /// The key's access to the bucket, according to this node.
@@ -91,10 +88,7 @@ fn concurrent_permission_change_does_not_revive_a_deleted_bucket() {
             let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
             create(&stores[0]).await;
             let bucket = stores[0].bucket(&photos()).await.unwrap();
-            let origin = Origin {
-                caller: key("owner"),
-                invocation: None,
-            };
+            let origin = Origin::new(key("owner"));
             let change = async {
                 simulation
                     .sleep(Duration::from_micros(400) * u32::try_from(seed).unwrap())
@@ -135,13 +129,21 @@ fn permission_to_create_buckets_can_be_granted_without_changing_the_secret() {
     Simulation::run(1, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let anna = stores[0].create_key("anna", false).await.unwrap();
-        let creation = async |store: &ClusterStore| store.credential(&anna.id).await.unwrap().unwrap().bucket_creation;
+        let creation = async |store: &ClusterStore| {
+            store
+                .signer(&anna.id)
+                .await
+                .unwrap()
+                .unwrap()
+                .credential
+                .bucket_creation
+        };
         assert_eq!(creation(&stores[0]).await, BucketCreation::Denied);
         let key = stores[0].set_creates_buckets(anna.id.as_str(), true).await.unwrap();
         assert!(key.creates_buckets);
         assert_eq!(creation(&stores[0]).await, BucketCreation::Allowed);
         assert_eq!(
-            stores[0].credential(&anna.id).await.unwrap().unwrap().secret,
+            stores[0].signer(&anna.id).await.unwrap().unwrap().credential.secret,
             anna.secret
         );
     });
@@ -155,14 +157,8 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
         let [many, few, none] = ["many", "few", "none"].map(|id| AccessKey(id.to_owned()));
         for number in 0..150 {
             let caller = if [0, 149].contains(&number) { &few } else { &many }.clone();
-            let (origin, bucket_name) = (
-                Origin {
-                    caller,
-                    invocation: None,
-                },
-                name(format!("b{number:03}")),
-            );
-            let bucket = store.create_bucket(&origin, &bucket_name).await.unwrap();
+            let (origin, bucket_name) = (Origin::new(caller), name(format!("b{number:03}")));
+            let bucket = store.create_bucket(&origin, &bucket_name, None).await.unwrap();
             if number % 50 == 1 {
                 store
                     .add_alias(&bucket, &name(format!("{bucket_name}-alias")))

@@ -10,7 +10,8 @@ use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget, PutObject};
 use trellis_store::ClusterStore;
 
 use super::three_nodes;
@@ -25,7 +26,7 @@ async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, bytes: usize
 
 async fn bucket_with(store: &ClusterStore, quota: Quota) -> BucketInfo {
     let name = BucketName::parse("bucket").unwrap();
-    let bucket = store.create_bucket(&origin(), &name).await.unwrap();
+    let bucket = store.create_bucket(&origin(), &name, None).await.unwrap();
     store.set_quota(&bucket, &quota).await.unwrap();
     bucket
 }
@@ -132,7 +133,7 @@ fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
             );
             assert_eq!(put(&store, &bucket, existing_key, 101).await, full);
             store
-                .delete_object(&origin(), &bucket, &key(existing_key), WriteCondition::none())
+                .delete_object(&origin(), &bucket, &key(existing_key), DeleteObject::default())
                 .await
                 .unwrap();
             assert_eq!(put(&store, &bucket, "instead", 100).await, Ok(()));
@@ -176,8 +177,9 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
             let (store, bucket, upload, origin, name) = (&store, &bucket, &upload, &origin, &name);
             async move {
                 let condition = WriteCondition::none();
-                let request = store.complete_upload(origin, bucket, name, upload, completion, condition);
-                request.await.map(|object| object.size)
+                let request =
+                    store.complete_upload(origin, bucket, name, CompleteUpload::new(upload, completion, condition));
+                request.await.map(|written| written.info.size)
             }
         };
         let full = StoreError::QuotaExceeded(ExceededQuota::Bytes(PART as u64 + 1));

@@ -6,7 +6,7 @@ use futures_util::future::join;
 use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::object::InternalMetadataChange;
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::{HeadObject, ObjectAddress, ObjectStore};
 use trellis_s3api::tags::HEADER as TAGS;
 
 use super::collection::Cluster;
@@ -21,12 +21,19 @@ impl Cluster {
             key("object"),
             InternalMetadataChange::from([(name.to_owned(), Some(value.to_owned()))]),
         );
-        let request = self.stores[node].change_beside(&self.origin, &self.bucket, &key, change);
-        assert_eq!(request.await.unwrap().metadata.beside[name], value);
+        let request = self.stores[node].change_internal_metadata(
+            &self.origin,
+            ObjectAddress::current(&self.bucket, &key),
+            change,
+        );
+        assert_eq!(request.await.unwrap().info.metadata.beside[name], value);
     }
 
     async fn header(&self, name: &str) -> Option<String> {
-        let info = self.stores[2].head_object(&self.bucket, &key("object")).await;
+        let info = self.stores[2]
+            .head_object(HeadObject::current(&self.bucket, &key("object")))
+            .await
+            .result;
         info.unwrap().metadata.beside.remove(name)
     }
 }

@@ -13,11 +13,11 @@ use trellis_link::PeerId;
 use trellis_link::simulated::Faults;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline, with_write_token};
+use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline};
 use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::consistency::{Consistency, ReadMode};
 use trellis_s3api::settings::versioning::Versioning;
-use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::{GetObject, ObjectStore, PutObject};
 use trellis_store::access::identity::Attachments;
 
 use super::collection::{Cluster, bytes};
@@ -71,9 +71,7 @@ impl Cluster {
         let (store, key, body) = (&self.stores[node], key(name), Body::from_bytes(content.to_vec()));
         let bucket = store.bucket(&self.bucket.name).await.unwrap();
         let put = store.put_object(&self.origin, &bucket, &key, PutObject::default(), body);
-        let (result, token) = with_write_token(put).await;
-        result.unwrap();
-        token
+        put.await.unwrap().token
     }
 
     /// Reads at the site as the S3 server does for an anonymous request.
@@ -81,7 +79,11 @@ impl Cluster {
         let read = async {
             let store = &self.stores[SITE];
             let observed = match store.bucket(&self.bucket.name).await {
-                Ok(bucket) => store.get_object_with(&bucket, &key(name), guarantee).await,
+                Ok(bucket) => {
+                    store
+                        .get_object(GetObject::current(&bucket, &key(name)).with_guarantee(Some(guarantee)))
+                        .await
+                }
                 Err(error) => Observed::linearizable(Err(error)),
             };
             let content = async {

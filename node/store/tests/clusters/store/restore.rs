@@ -75,7 +75,7 @@ impl Cluster {
         let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
         while let Some(from) = next {
             let (prefix, limit) = (String::new(), 1000);
-            let page = self.stores[1].scan_versions(&self.bucket, VersionScan { prefix, from, limit });
+            let page = self.stores[1].scan_versions(&self.bucket, VersionScan::new(prefix, from, limit));
             let page = page.await.unwrap();
             versions.extend(page.entries);
             next = page.resume;

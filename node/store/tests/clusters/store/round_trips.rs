@@ -20,7 +20,7 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::multipart::{Completion as CompletionBody, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
-use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_s3api::store::{CompleteUpload, GetObject, NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::row::{Body as RowBody, Completion, Object, PageRef, UploadState};
 use trellis_spec::stamp::Stamp;
 use trellis_store::common::ids::parse_upload_id;
@@ -55,7 +55,7 @@ fn with_latency<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenari
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, faults));
         let origin = origin();
         let name = BucketName::parse("far-away").unwrap();
-        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
         let client = Client {
             simulation,
             stores,
@@ -99,7 +99,11 @@ impl Client {
 
     async fn get(&self, name: &str) -> (u128, usize) {
         let read = async {
-            let reader = self.store().get_object(&self.bucket, &key(name)).await?;
+            let reader = self
+                .store()
+                .get_object(GetObject::current(&self.bucket, &key(name)))
+                .await
+                .result?;
             let size = reader.info().size;
             let mut stream = reader.read(0..size);
             let mut length = 0;
@@ -141,7 +145,12 @@ impl Client {
         let request = request.clone();
         let (store, key) = (self.store(), key(name));
         store
-            .complete_upload(&self.origin, &self.bucket, &key, upload, request, condition)
+            .complete_upload(
+                &self.origin,
+                &self.bucket,
+                &key,
+                CompleteUpload::new(upload, request, condition),
+            )
             .await
             .map(drop)
     }
@@ -176,9 +185,10 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
 
         let name = key("small");
         let condition = WriteCondition::none();
-        let delete = client
-            .store()
-            .delete_object(&client.origin, &client.bucket, &name, condition);
+        let delete =
+            client
+                .store()
+                .delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition));
         assert_eq!(client.count_round_trips(delete).await.0, 1, "DELETE");
     });
 }
@@ -200,7 +210,7 @@ fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
             let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
             let store = client.store();
             store
-                .delete_object(&client.origin, &client.bucket, &name, condition)
+                .delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition))
                 .await
                 .unwrap();
         };
@@ -239,9 +249,9 @@ fn listing_skips_tombstones_after_a_short_page() {
         };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("far-away").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let keys: Vec<_> = (0..300).map(|number| key(&format!("{number:0100}"))).collect();
-        join_all((keys.iter()).map(|key| store.delete_object(&origin, &bucket, key, WriteCondition::none()))).await;
+        join_all((keys.iter()).map(|key| store.delete_object(&origin, &bucket, key, DeleteObject::default()))).await;
         let scan = Scan {
             prefix: String::new(),
             from: Bound::Unbounded,
@@ -371,7 +381,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
-        let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
+        let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
         let client = Client {
             simulation,
             stores,
@@ -391,7 +401,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
         let (key, marker) = (key("a"), DeleteObject::default());
         let (cost, marker) = client
-            .count_round_trips(store.delete(origin, bucket, &key, marker))
+            .count_round_trips(store.delete_object(origin, bucket, &key, marker))
             .await;
         assert_eq!(cost, 1);
 
@@ -402,7 +412,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!((cost, objects.entries.len()), (1, 3));
         let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
         let (cost, versions) = client
-            .count_round_trips(store.scan_versions(bucket, VersionScan { prefix, from, limit }))
+            .count_round_trips(store.scan_versions(bucket, VersionScan::new(prefix, from, limit)))
             .await;
         assert_eq!((cost, versions.entries.len()), (1, 6));
 
@@ -412,7 +422,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         };
         assert_eq!(
             client
-                .count_round_trips(store.delete(origin, bucket, &key, by_id))
+                .count_round_trips(store.delete_object(origin, bucket, &key, by_id))
                 .await
                 .0,
             2

@@ -13,7 +13,7 @@ use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::query::Filter;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::search::Search;
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api::tags;
 use trellis_spec::gate::GateState;
 use trellis_store::common::index::BucketIndex;
@@ -71,7 +71,8 @@ impl Cluster {
     async fn retag(&self, name: &str, project: &str) {
         let (key, tag) = (key(name), Some(format!("project={project}")));
         let change = InternalMetadataChange::from([(tags::HEADER.to_owned(), tag)]);
-        let request = self.stores[0].change_beside(&self.origin, &self.bucket, &key, change);
+        let request =
+            self.stores[0].change_internal_metadata(&self.origin, ObjectAddress::current(&self.bucket, &key), change);
         request.await.unwrap();
     }
 

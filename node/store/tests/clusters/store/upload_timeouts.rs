@@ -10,9 +10,10 @@ use trellis_link::PeerId;
 use trellis_s3api::body::{Body, stream_of};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
-use trellis_s3api::store::{ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PartTarget, PutObject};
 
 use super::collection::{COLLECTION_TIME, Cluster, bytes, limits};
 use crate::fixtures::key;
@@ -65,7 +66,13 @@ impl Cluster {
                     name: AnnotationName::parse("note").unwrap(),
                     object: WriteCondition::none(),
                 };
-                let request = store.put_annotation(origin, bucket, &target.key, put, body);
+                let request = store.put_annotation(
+                    origin,
+                    ObjectAddress::current(bucket, &target.key),
+                    put,
+                    body,
+                    Bypass::None,
+                );
                 request.await.map(drop)
             }
         };

@@ -35,7 +35,7 @@ fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
         };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
-        let bucket = store.create_bucket(&origin, &name).await.unwrap();
+        let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
         store.change_settings(&origin, &bucket, enable).await.unwrap();
 
@@ -50,15 +50,17 @@ fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
             };
             put("").await;
             for _ in 0..2 * PAGE_ROWS {
-                let marker = store.delete(&origin, &bucket, &key, DeleteObject::default()).await;
+                let marker = store
+                    .delete_object(&origin, &bucket, &key, DeleteObject::default())
+                    .await;
                 let by_id = DeleteObject {
                     version: marker.unwrap().version,
                     ..DeleteObject::default()
                 };
-                store.delete(&origin, &bucket, &key, by_id).await.unwrap();
+                store.delete_object(&origin, &bucket, &key, by_id).await.unwrap();
             }
             let (from, limit) = (VersionBound::Key(Bound::Unbounded), 100);
-            let listing = store.scan_versions(&bucket, VersionScan { prefix, from, limit });
+            let listing = store.scan_versions(&bucket, VersionScan::new(prefix, from, limit));
             let writer = async {
                 simulation.sleep(ONE_WAY / 2 + ONE_WAY * delay).await;
                 put("new").await;

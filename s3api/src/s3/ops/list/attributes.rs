@@ -16,7 +16,7 @@ use crate::s3::authorizer::{Authorizer, is_missing};
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::events::capitalized;
-use crate::store::ObjectStore;
+use crate::store::HeadObject;
 use crate::store::listing::{Entry, Listing};
 use crate::store::scan::ListedObject;
 use crate::tags;
@@ -39,7 +39,12 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<String, ObjectAttributes>, S3Error> {
     let objects = listing.entries.iter().filter_map(Entry::item);
     let keys: Vec<ObjectKey> = objects.map(|object| object.key.clone()).collect();
-    let head = |key: ObjectKey| async move { (server.store.head_object(bucket, &key).await, key) };
+    let head = |key: ObjectKey| async move {
+        (
+            server.store.head_object(HeadObject::current(bucket, &key)).await.result,
+            key,
+        )
+    };
     let mut results = stream::iter(keys).map(head).buffer_unordered(PARALLELISM);
     let mut attributes = BTreeMap::new();
     while let Some((result, key)) = results.next().await {

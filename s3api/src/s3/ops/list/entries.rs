@@ -14,7 +14,7 @@ use crate::object::import::CHANGE_TOKEN;
 use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity};
 use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
-use crate::store::versions::TrackedVersion;
+use crate::store::versions::ListedVersion;
 
 /// The approximate size of an entry without its key.
 const ENTRY_BYTES: usize = 352;
@@ -45,9 +45,9 @@ impl XmlEntry for ListedObject {
     }
 }
 
-impl XmlEntry for TrackedVersion {
+impl XmlEntry for ListedVersion {
     fn element(&self) -> &'static str {
-        if self.listed.object.is_some() {
+        if self.object.is_some() {
             "Version"
         } else {
             "DeleteMarker"
@@ -58,14 +58,14 @@ impl XmlEntry for TrackedVersion {
     /// milliseconds.
     fn write_details(&self, writer: &mut Writer) {
         writer
-            .text("VersionId", self.listed.version.as_str())
-            .value("IsLatest", self.listed.is_latest)
-            .time_ms("LastModified", self.listed.modified)
+            .text("VersionId", self.version.as_str())
+            .value("IsLatest", self.is_latest)
+            .time_ms("LastModified", self.modified)
             .optional(CHANGE_TOKEN, self.token.map(|token| format!("{token:032x}")));
     }
 
     fn object(&self) -> Option<&ListedObject> {
-        self.listed.object.as_ref()
+        self.object.as_ref()
     }
 }
 
@@ -137,7 +137,6 @@ mod tests {
     use crate::http::xml::document;
     use crate::object::version::VersionId;
     use crate::object::{Etag, ObjectKey, Timestamp};
-    use crate::store::versions::ListedVersion;
 
     fn format_listing(entry: impl XmlEntry, encoding: KeyEncoding, owner: Option<&str>) -> String {
         let listing = &Listing {
@@ -169,6 +168,7 @@ mod tests {
             is_latest: true,
             modified: object.modified,
             object: Some(object.clone()),
+            token: None,
         };
         let common = "</LastModified><ETag>\"e-3\"</ETag>\
                       <ChecksumAlgorithm>CRC32C</ChecksumAlgorithm><ChecksumType>COMPOSITE</ChecksumType><Size>7</Size>";
@@ -186,7 +186,7 @@ mod tests {
              <Owner><DisplayName>o&amp;</DisplayName><ID>o&amp;</ID></Owner>{class}</Version>"
         );
         assert_eq!(
-            format_listing(TrackedVersion { listed, token: None }, KeyEncoding::Url, Some("o&")),
+            format_listing(listed, KeyEncoding::Url, Some("o&")),
             document("List", &version)
         );
     }

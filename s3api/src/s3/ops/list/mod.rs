@@ -29,7 +29,7 @@ pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -
         encoding(&request.query)?,
     );
     let limit = query.limit;
-    let listing = list_objects_until(&server.store, &bucket, query, page_timer()).await?;
+    let listing = list_objects_until(&*server.store, &bucket, query, page_timer()).await?;
     let next = listing
         .entries
         .last()
@@ -74,7 +74,7 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
     let (listing, next) = if let Some(filter) = filter {
         Box::pin(search::page(server, request, &bucket, filter, limit)).await?
     } else {
-        let listing = list_objects_until(&server.store, &bucket, query, page_timer()).await?;
+        let listing = list_objects_until(&*server.store, &bucket, query, page_timer()).await?;
         let last = listing.entries.last().filter(|_| listing.truncated);
         let next = last.map(|entry| encode_token(entry.name()));
         (listing, next)
@@ -133,7 +133,7 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
     }
     let limit = query.limit;
     let (listing, position) =
-        list_version_page_until(&server.store, &bucket, query, is_inspecting(request), page_timer()).await?;
+        list_version_page_until(&*server.store, &bucket, query, is_inspecting(request), page_timer()).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
     let next_version = match &position {
         Some(VersionBound::After(_, version)) => version.as_str(),

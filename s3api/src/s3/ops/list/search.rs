@@ -11,7 +11,7 @@ use hyper::header::{CACHE_CONTROL, HeaderName};
 
 use crate::access::identity::Identity;
 use crate::bucket::{Action, BucketInfo, access};
-use crate::encryption::{AttributeKey, DEFAULT_KEY, KeyRing};
+use crate::encryption::{AttributeKey, DEFAULT_KEY};
 use crate::error::StoreError;
 use crate::http::connection::now;
 use crate::http::error::S3Error;
@@ -23,7 +23,6 @@ use crate::s3::authorizer::Authorizer;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
-use crate::store::erased::AnyStore;
 use crate::store::listing::{Entry, Listing, PAGE_MAX_ENTRIES};
 use crate::store::scan::ListedObject;
 use crate::store::search::{FoundObject, Search, SearchPage};
@@ -67,7 +66,7 @@ pub(super) async fn page(
     filter: Filter,
     limit: usize,
 ) -> Result<(Listing<ListedObject>, Option<String>), S3Error> {
-    let key = token_key(&server.store, bucket).await?;
+    let key = token_key(&*server.store, bucket).await?;
     let from = match (
         request.query.text("continuation-token"),
         request.query.text("start-after"),
@@ -95,7 +94,7 @@ pub(super) async fn page(
         entries: entries.collect(),
         truncated: page.next.is_some(),
     };
-    let token = page.next.map(|next| key.seal(&server.store, &[], next.as_bytes()));
+    let token = page.next.map(|next| key.seal(&*server.store, &[], next.as_bytes()));
     Ok((listing, token))
 }
 
@@ -195,7 +194,7 @@ fn placeholder_object(metadata: Metadata) -> ObjectInfo {
 
 /// The key that encrypts continuation tokens. They are encrypted because a page can end at the key of a deleted object,
 /// which no listing shows. The first version of the default key is the same on every node, and is never deleted.
-async fn token_key(store: &AnyStore, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
+async fn token_key(store: &dyn ObjectStore, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
     let key = store.cluster_key(DEFAULT_KEY, Some(1)).await?;
     let key = key.ok_or_else(|| StoreError::Internal("the default encryption key is missing".to_owned()))?;
     Ok(AttributeKey::derive(

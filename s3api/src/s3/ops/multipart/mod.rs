@@ -18,12 +18,13 @@ use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::xml::Writer;
 use crate::http::{headers, uri};
+use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::s3::upload_context::UploadContext;
 use crate::store::multipart::{Completion, PART_NUMBER_MAX};
 use crate::store::scan::UploadId;
-use crate::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
+use crate::store::{CompleteUpload, NewUpload, PartTarget, Written};
 use completion::parse_parts;
 
 /// The approximate memory that a store needs for each part while it completes an upload.
@@ -161,10 +162,8 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         condition,
         customer_key,
     };
-    let write = server
-        .store
-        .complete_upload_with_key(&origin, &bucket, &key, complete_upload);
-    let info = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
+    let write = server.store.complete_upload(&origin, &bucket, &key, complete_upload);
+    let Written { info, token } = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
     let location = format!("/{}/{}", bucket.name, uri::encode(key.as_str().as_bytes(), b"/"));
     let mut writer = Writer::new("CompleteMultipartUploadResult");
     writer
@@ -174,7 +173,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         .text("Key", key.as_str())
         .text("Location", location);
     write_object_checksum(&mut writer, &info);
-    let response = S3Response::xml(writer.finish());
+    let response = with_token(S3Response::xml(writer.finish()), token);
     let response = with_expiration(
         with_new_version(response, &info),
         &request.context.settings(),

@@ -13,10 +13,10 @@ use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity,
 use crate::s3::ops::settings::encryption::customer_key;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
+use crate::store::Rest;
 use crate::store::listing::{Entry, Query, list_uploads_until, page_timer};
 use crate::store::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::store::scan::{UploadBound, UploadId, UploadInfo};
-use crate::store::{ObjectStore, Rest};
 
 pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
@@ -28,7 +28,7 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
         limit: limit(&request.query, "max-uploads")?,
     };
     let max_uploads = query.limit;
-    let listing = list_uploads_until(&server.store, &bucket, query, page_timer()).await?;
+    let listing = list_uploads_until(&*server.store, &bucket, query, page_timer()).await?;
     let next = listing.entries.last().filter(|_| listing.truncated);
     let parameter = |name| request.query.get(name).unwrap_or_default();
     let mut writer = Writer::new("ListMultipartUploadsResult");
@@ -96,7 +96,7 @@ pub(crate) async fn parts(server: &ServerState, request: &S3Request) -> Result<S
     let customer_key = customer_key(server, request, "")?;
     let page = server
         .store
-        .list_parts_with_key(&bucket, &key, &upload, after, max_parts, customer_key.as_ref())
+        .list_parts(&bucket, &key, &upload, after, max_parts, customer_key.as_ref())
         .await?;
     let truncated = page.rest == Rest::More;
     let (initiator, owner) = initiator_and_owner(&page.upload, &bucket);

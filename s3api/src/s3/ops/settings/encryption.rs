@@ -10,7 +10,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::bucket::BucketInfo;
 use crate::encryption::{
     ALGORITHM, BUCKET_KEY, BodyKey, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, CustomerKey, DEFAULT_KEY, KEY_ID,
-    KeyRing, Method, Seal, UnsealError, response_headers,
+    Method, Seal, UnsealError, response_headers,
 };
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
@@ -19,7 +19,6 @@ use crate::http::response::S3Response;
 use crate::object::{Metadata, ObjectInfo};
 use crate::routing::headers::{CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION};
 use crate::routing::operation::Operation;
-use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
 use crate::s3::consistency::ReadWithMode;
 use crate::s3::ops::required_grant;
@@ -27,9 +26,8 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::encryption::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
 use crate::settings::{Setting, SettingsChange};
-use crate::store::erased::AnyReader;
 use crate::store::multipart::PartInfo;
-use crate::store::{ObjectReader, ObjectStore};
+use crate::store::{HeadObject, ObjectAddress, Reader};
 
 /// The maximum length of an SSE-KMS encryption context.
 const CONTEXT_MAX_BYTES: usize = 8 << 10;
@@ -103,10 +101,10 @@ pub(crate) async fn seal_copy(
         (None, Some(customer)) => customer.into_wrapping_key(),
         (None, None) => return Err(Code::InternalError.into()),
     };
-    let scheme = server.store.scheme().await;
+    let scheme = server.store.scheme();
     let reusable = source
         .filter(|(seal, _)| (&seal.method, seal.version, seal.scheme()) == (&method, wrapping_key.version, scheme));
-    let (seal, key) = reusable.unwrap_or_else(|| Seal::with_scheme(&server.store, scheme, method, &wrapping_key));
+    let (seal, key) = reusable.unwrap_or_else(|| Seal::new(&*server.store, scheme, method, &wrapping_key));
     metadata.beside.append(&mut seal.to_internal_metadata());
     Ok(Some(key))
 }
@@ -215,16 +213,16 @@ pub(crate) async fn unlock(
     server: &ServerState,
     request: &S3Request,
     prefix: &str,
-    reader: &mut AnyReader,
+    reader: &mut Reader,
 ) -> Result<Option<(Seal, BodyKey)>, S3Error> {
     let customer = customer_key(server, request, prefix)?;
     let Some(mut seal) = find_seal(&reader.info().metadata, customer.as_ref())? else {
         return Ok(None);
     };
-    let key = Box::pin(seal.open(&server.store, customer.as_ref()))
+    let key = Box::pin(seal.open(&*server.store, customer.as_ref()))
         .await
         .map_err(decryption_error)?;
-    reader.try_unlock(key.clone())?;
+    reader.unlock(key.clone())?;
     if let Some(customer) = customer {
         // The MD5 is not always stored, and `seal_copy` compares it.
         let md5 = customer.md5().to_owned();
@@ -238,7 +236,7 @@ pub(crate) async fn unlock(
 pub(crate) async fn head(
     server: &ServerState,
     request: &S3Request,
-    address: Address<'_>,
+    address: ObjectAddress<'_>,
 ) -> Result<ObjectInfo, StoreError> {
     head_in_mode(server, request, address, None).await
 }
@@ -247,13 +245,14 @@ pub(crate) async fn head(
 pub(crate) async fn head_in_mode(
     server: &ServerState,
     request: &S3Request,
-    address: Address<'_>,
+    address: ObjectAddress<'_>,
     read_with_mode: Option<&ReadWithMode>,
 ) -> Result<ObjectInfo, StoreError> {
     let customer = customer_key(server, request, "").ok().flatten();
-    address
-        .head_in_mode(&server.store, customer.as_ref(), read_with_mode)
-        .await
+    let head = HeadObject::new(address)
+        .with_guarantee(ReadWithMode::guarantee_of(read_with_mode))
+        .with_checksums(customer.as_ref());
+    ReadWithMode::record(read_with_mode, server.store.head_object(head).await)
 }
 
 /// Rejects a request for the metadata of an SSE-C object unless it has the right key, and a request that has a key for
@@ -266,7 +265,7 @@ pub(crate) async fn verify_customer_key(
     let customer = customer_key(server, request, "")?;
     match find_seal(&info.metadata, customer.as_ref())? {
         Some(seal) if seal.method.key_name().is_none() => {
-            Box::pin(seal.open(&server.store, customer.as_ref()))
+            Box::pin(seal.open(&*server.store, customer.as_ref()))
                 .await
                 .map_err(decryption_error)?;
         }

@@ -15,7 +15,6 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::lifecycle::{self, DAY_MS, MinimumSize, Subject};
 use crate::settings::{Setting, Settings, SettingsChange};
-use crate::store::ObjectStore;
 use crate::tags::Tags;
 
 pub(crate) const EXPIRATION: &str = "x-amz-expiration";

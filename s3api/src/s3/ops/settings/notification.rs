@@ -10,7 +10,6 @@ use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange, events};
-use crate::store::ObjectStore;
 
 pub(crate) async fn handle(
     server: &ServerState,

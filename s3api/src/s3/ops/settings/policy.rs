@@ -61,9 +61,9 @@ pub(crate) async fn handle(
     let change = match operation.method {
         "PUT" => {
             let ResolvedPolicy { policy, key_ids } = receive(request, has_key_ids).await?;
-            change_with_ids(&server.store, &bucket, &settings, Some(policy), &key_ids).await?
+            change_with_ids(&*server.store, &bucket, &settings, Some(policy), &key_ids).await?
         }
-        _ => change(&server.store, &bucket, &settings, None).await?,
+        _ => change(&*server.store, &bucket, &settings, None).await?,
     };
     if change
         .iter()
@@ -142,7 +142,7 @@ pub(crate) fn parse(text: &str, bucket: &BucketName) -> Result<Policy, S3Error> 
 
 /// Validates a policy and returns the change that sets it, or that removes the policy if `text` is `None`.
 pub(crate) async fn change(
-    store: &impl ObjectStore,
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     settings: &Settings,
     text: Option<String>,
@@ -152,7 +152,7 @@ pub(crate) async fn change(
 
 /// Like [`change`], but the principals in `expected_ids` must resolve to those IDs.
 async fn change_with_ids(
-    store: &impl ObjectStore,
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     settings: &Settings,
     text: Option<String>,
@@ -177,7 +177,7 @@ async fn change_with_ids(
 
 /// Rejects an alias in `s3:x-amz-copy-source`, because a request could evade the condition with another name of the
 /// bucket.
-async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Result<(), S3Error> {
+async fn check_source_buckets(store: &dyn ObjectStore, policy: &Policy) -> Result<(), S3Error> {
     for name in policy.source_buckets() {
         let Ok(name) = BucketName::parse(name) else { continue };
         match store.bucket(&name).await {
@@ -197,7 +197,7 @@ async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Resu
 /// Resolves the key names in a policy to their current IDs, so that a key that gets such a name later gains no
 /// permissions.
 async fn resolve_key_names(
-    store: &impl ObjectStore,
+    store: &dyn ObjectStore,
     bucket: &BucketInfo,
     policy: &Policy,
     expected_ids: &BTreeMap<String, String>,
@@ -207,7 +207,7 @@ async fn resolve_key_names(
         let as_id = AccessKey(key.to_owned());
         let ids = match store.has_key(&as_id).await? {
             true => vec![as_id],
-            false => store.keys_named_in(bucket, key).await?,
+            false => store.keys_named(bucket, key).await?,
         };
         let [prefix, name] = REJECTED_PRINCIPAL;
         let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("{prefix}{reason}{name}\"{key}\""));

@@ -12,7 +12,6 @@ use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
 
 const CONFIGURATION: Schema = group(
     "PublicAccessBlockConfiguration",

@@ -13,7 +13,6 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::versioning::{ObjectLock, Versioning};
 use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
 
 pub(crate) async fn get_versioning(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
@@ -32,10 +31,7 @@ pub(crate) async fn put_versioning(server: &ServerState, mut request: S3Request)
     let response = S3Response::empty(StatusCode::OK);
     match Versioning::parse(&document)? {
         Versioning::Unversioned => Err(xml::malformed("VersioningConfiguration", "the Status is missing")),
-        // A store without versioning already behaves like a bucket with versioning suspended.
-        Versioning::Suspended if !server.store.supports_versioning() => Ok(response),
         versioning @ (Versioning::Enabled | Versioning::Suspended) => {
-            require_support(server, "Versioning")?;
             let change = SettingsChange::from([(Setting::Versioning, versioning.document())]);
             server
                 .store
@@ -56,7 +52,6 @@ pub(crate) async fn get_object_lock(server: &ServerState, request: S3Request) ->
 
 pub(crate) async fn put_object_lock(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Administer).await?;
-    require_support(server, "Object Lock")?;
     let document = request
         .take_body()
         .document(&request.headers, server.config.xml_max_bytes)
@@ -70,28 +65,18 @@ pub(crate) async fn put_object_lock(server: &ServerState, mut request: S3Request
 }
 
 /// The settings of a new bucket that follow from `x-amz-bucket-object-lock-enabled`.
-pub(crate) fn for_new_bucket(server: &ServerState, request_headers: &HeaderMap) -> Result<SettingsChange, S3Error> {
+pub(crate) fn for_new_bucket(request_headers: &HeaderMap) -> Result<SettingsChange, S3Error> {
     match headers::text(request_headers, LOCK_ENABLED)? {
         None => Ok(SettingsChange::new()),
         Some(value) if value.eq_ignore_ascii_case("false") => Ok(SettingsChange::new()),
-        Some(value) if value.eq_ignore_ascii_case("true") => {
-            require_support(server, "Object Lock")?;
-            Ok(SettingsChange::from([
-                (Setting::Versioning, Versioning::Enabled.document()),
-                (Setting::ObjectLock, Some(ObjectLock::default().document())),
-            ]))
-        }
+        Some(value) if value.eq_ignore_ascii_case("true") => Ok(SettingsChange::from([
+            (Setting::Versioning, Versioning::Enabled.document()),
+            (Setting::ObjectLock, Some(ObjectLock::default().document())),
+        ])),
         Some(value) => Err(S3Error::argument(
             LOCK_ENABLED,
             value,
             "The value must be true or false.",
         )),
-    }
-}
-
-fn require_support(server: &ServerState, feature: &str) -> Result<(), S3Error> {
-    match server.store.supports_versioning() {
-        true => Ok(()),
-        false => Err(S3Error::not_implemented(feature)),
     }
 }

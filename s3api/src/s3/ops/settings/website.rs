@@ -10,7 +10,6 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::website::{DOCUMENT_MAX_BYTES, Website};
 use crate::settings::{Setting, SettingsChange};
-use crate::store::ObjectStore;
 
 pub(crate) async fn handle(
     server: &ServerState,

@@ -61,7 +61,7 @@ pub(crate) fn with_session_policy(key: &str, statements: &[Value]) -> Identity {
 
 pub(crate) fn set_identity(server: &Server, identity: Identity) {
     let key = AccessKey(identity.id.clone());
-    server.api.store().set_identity(&key, identity);
+    server.store.set_identity(&key, identity);
 }
 
 async fn guest(server: &Server, method: &str, path: &str) -> Response {

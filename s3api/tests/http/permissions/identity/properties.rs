@@ -41,10 +41,7 @@ pub(super) struct World {
 }
 
 fn origin() -> Origin {
-    Origin {
-        caller: AccessKey(KEY.to_owned()),
-        invocation: None,
-    }
+    Origin::new(AccessKey(KEY.to_owned()))
 }
 
 impl World {
@@ -53,7 +50,7 @@ impl World {
         let store = MemoryStore::new().with_key(KEY, SECRET);
         store.add_key(GUEST, SECRET, BucketCreation::Denied);
         let name = BucketName::parse("bucket").unwrap();
-        let bucket = runtime.block_on(store.create_bucket(&origin(), &name)).unwrap();
+        let bucket = runtime.block_on(store.create_bucket(&origin(), &name, None)).unwrap();
         World { runtime, store, bucket }
     }
 

@@ -141,7 +141,7 @@ impl ClusterStore {
         match &token.session.source {
             Source::Parent => Ok(Vec::new()),
             Source::CallingKey { key, fingerprint } => {
-                let credential = self.credential(key).await?;
+                let credential = self.signer(key).await?.map(|signer| signer.credential);
                 let is_valid = credential.is_some_and(|found| token.is_calling_secret(found.secret, fingerprint));
                 is_valid.then(Vec::new).ok_or(Rejection::CallingKeyRevoked.into())
             }

@@ -60,7 +60,11 @@ fn reference_from_a_bucket_with_copies_keeps_a_block_whole_until_it_is_dropped()
     Simulation::run(3, |simulation| async move {
         let (mut cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
         let name = BucketName::parse("copies").unwrap();
-        cluster.bucket = cluster.nodes[0].store.create_bucket(&origin(), &name).await.unwrap();
+        cluster.bucket = cluster.nodes[0]
+            .store
+            .create_bucket(&origin(), &name, None)
+            .await
+            .unwrap();
         cluster.put(1, "same", &body).await.unwrap();
         simulation.sleep(20 * SECOND).await;
         cluster.await_files(&simulation, &body, false).await;

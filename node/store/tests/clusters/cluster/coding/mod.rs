@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use trellis_cluster::{ConversionReport, ElectionResult, Limits, elect, force};
-use trellis_s3api::store::{ObjectReader, ObjectStore};
+use trellis_s3api::store::{GetObject, ObjectStore};
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutRequirements, barred, successor};
 use trellis_spec::share::{Code, Share};
 use trellis_storage::{BlockName, fragment};
@@ -177,7 +177,12 @@ impl Cluster {
                 body.len() - 9..body.len(),
             ] {
                 let started = simulation.now();
-                let reader = node.store.get_object(&self.bucket, &key(name)).await.unwrap();
+                let reader = node
+                    .store
+                    .get_object(GetObject::current(&self.bucket, &key(name)))
+                    .await
+                    .result
+                    .unwrap();
                 let chunks: Vec<Bytes> = reader
                     .read(range.start as u64..range.end as u64)
                     .try_collect()

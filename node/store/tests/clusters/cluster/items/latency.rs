@@ -124,7 +124,13 @@ fn active_key_is_not_used_beyond_the_ttl() {
             let nodes = &client.cluster.nodes;
             let (_, secret) = nodes[1].store.rotate_key(client.key.as_str()).await.unwrap();
             client.simulation.sleep(2 * SECOND).await;
-            let credential = nodes[0].store.credential(&client.key).await.ok().flatten();
+            let credential = nodes[0]
+                .store
+                .signer(&client.key)
+                .await
+                .map(|signer| signer.map(|signer| signer.credential))
+                .ok()
+                .flatten();
             assert_eq!(
                 credential.map(|credential| credential.secret),
                 (!is_isolated).then_some(secret)
@@ -141,31 +147,25 @@ fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() 
             cluster,
             key,
         } = Client::start(simulation).await;
-        let (store, origin) = (
-            &cluster.nodes[0].store,
-            Origin {
-                caller: key.clone(),
-                invocation: None,
-            },
-        );
+        let (store, origin) = (&cluster.nodes[0].store, Origin::new(key.clone()));
         let bucket = store
-            .create_bucket(&origin, &BucketName::parse("owned").unwrap())
+            .create_bucket(&origin, &BucketName::parse("owned").unwrap(), None)
             .await
             .unwrap();
         // The lookup of a child key continues for a round trip after it has read the secret.
         let (rights, provenance) = (KeyRights::default(), Provenance::child(key.as_str(), &bucket));
         let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
         for delay in (0..14).map(|step| step * ROUND_TRIP / 2) {
-            store.credential(&child).await.unwrap();
+            store.signer(&child).await.unwrap();
             simulation.sleep(SECOND).await;
             let start_refresh = async {
                 simulation.sleep(delay).await;
-                store.credential(&child).await.unwrap();
+                store.signer(&child).await.unwrap();
             };
             let (rotation, ()) = tokio::join!(store.rotate_key(child.as_str()), start_refresh);
             simulation.sleep(2 * ROUND_TRIP).await;
             assert_eq!(
-                store.credential(&child).await.unwrap().unwrap().secret,
+                store.signer(&child).await.unwrap().unwrap().credential.secret,
                 rotation.unwrap().1
             );
         }

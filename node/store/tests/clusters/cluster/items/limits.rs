@@ -6,6 +6,7 @@
 use futures_util::future::join_all;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::{ITEM_VALUE_MAX_BYTES, ItemStore, KeyRange};
+use trellis_s3api_testing::changes::all_changes;
 use trellis_spec::causal::ITEM_VALUES_MAX;
 
 use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
@@ -29,7 +30,7 @@ impl Cluster {
             prefix: "none".to_owned(),
             ..KeyRange::default()
         };
-        let poll = (self.nodes[0].store).poll_range(&self.bucket, INBOX, &range, None, SECOND);
+        let poll = all_changes((self.nodes[0].store).poll_range(&self.bucket, INBOX, &range, None, SECOND));
         poll.await.unwrap().unwrap().marker.len()
     }
 }

@@ -20,7 +20,7 @@ use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{
-    ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem,
+    ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, Tombstones,
 };
 
 use super::{Cluster, Simulation};
@@ -75,7 +75,9 @@ impl Cluster {
     async fn sort_keys(&self, node: usize, mut range: KeyRange, limit: usize) -> Vec<String> {
         let mut keys = Vec::new();
         loop {
-            let page = self.nodes[node].store.read_items(&self.bucket, INBOX, &range, limit);
+            let page = self.nodes[node]
+                .store
+                .read_items(&self.bucket, INBOX, &range, limit, Tombstones::Include);
             let page = page.await.unwrap();
             assert!(page.entries.len() <= limit);
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
@@ -369,7 +371,10 @@ fn only_live_values_prevent_the_deletion_of_a_bucket() {
             stale.read_item(&cluster.bucket, &key).await,
             Err(StoreError::NoSuchBucket)
         );
-        let recreated = stale.create_bucket(&origin(), &cluster.bucket.name).await.unwrap();
+        let recreated = stale
+            .create_bucket(&origin(), &cluster.bucket.name, None)
+            .await
+            .unwrap();
         assert_eq!(stale.read_item(&recreated, &key).await, Ok(None));
     });
 }

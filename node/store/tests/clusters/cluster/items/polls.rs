@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use trellis_link::simulated::Faults;
 use trellis_s3api::store::items::{EMPTY_TOKEN, ItemStore, KeyRange, PageEnd, PolledItem};
+use trellis_s3api_testing::changes::all_changes;
 
 use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
 
@@ -125,9 +126,12 @@ fn a_loop_of_range_polls_sees_every_write_in_its_range() {
             ..KeyRange::default()
         };
         let poll = async |marker: Option<&str>| {
-            let request = cluster.nodes[3]
-                .store
-                .poll_range(&cluster.bucket, INBOX, &range, marker, 5 * SECOND);
+            let request =
+                all_changes(
+                    cluster.nodes[3]
+                        .store
+                        .poll_range(&cluster.bucket, INBOX, &range, marker, 5 * SECOND),
+                );
             request.await.unwrap()
         };
         let first = poll(None).await.unwrap();
@@ -183,7 +187,7 @@ fn a_range_poll_is_paged_and_then_reads_only_the_changes() {
             cluster.bucket.clone(),
             KeyRange::default(),
         );
-        let first = store.poll_range_in_pages(&bucket, INBOX, &range, None, SECOND);
+        let first = store.poll_range(&bucket, INBOX, &range, None, SECOND);
         let (mut page, mut lengths) = (first.await.unwrap().unwrap(), Vec::new());
         let marker = loop {
             lengths.push(page.items.len());
@@ -203,9 +207,7 @@ fn a_range_poll_is_paged_and_then_reads_only_the_changes() {
                 ..Faults::none()
             });
             let start = simulation.now();
-            let changes = store
-                .poll_range(&bucket, INBOX, &range, Some(&marker), LONG_TIMEOUT)
-                .await;
+            let changes = all_changes(store.poll_range(&bucket, INBOX, &range, Some(&marker), LONG_TIMEOUT)).await;
             let changes = changes.unwrap().unwrap().items;
             assert!(matches!(&changes[..], [(key, _)] if key == "3499"), "{changes:?}");
             cluster.world.network.set_faults(Faults::none());

@@ -37,11 +37,7 @@ async fn object_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
 pub(super) async fn version_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
     let (mut sizes, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {
-        let scan = VersionScan {
-            prefix: String::new(),
-            from,
-            limit: 1,
-        };
+        let scan = VersionScan::new(String::new(), from, 1);
         let page = cluster.nodes[node]
             .store
             .scan_versions(&cluster.bucket, scan)

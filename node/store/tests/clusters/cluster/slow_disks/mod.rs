@@ -73,7 +73,7 @@ impl SlowCluster {
         let mut buckets = Vec::new();
         for number in 0..=partitions {
             let name = BucketName::parse(&format!("bucket{number}")).unwrap();
-            buckets.push(nodes[0].store.create_bucket(&origin(), &name).await.unwrap());
+            buckets.push(nodes[0].store.create_bucket(&origin(), &name, None).await.unwrap());
         }
         let bucket = buckets.remove(0);
         SlowCluster {

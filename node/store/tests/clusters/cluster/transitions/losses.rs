@@ -41,7 +41,13 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
         let mut buckets = vec![cluster.bucket.clone()];
         for number in 1..BUCKETS {
             let name = BucketName::parse(&format!("bucket-{number}")).unwrap();
-            buckets.push(cluster.nodes[0].store.create_bucket(&origin(), &name).await.unwrap());
+            buckets.push(
+                cluster.nodes[0]
+                    .store
+                    .create_bucket(&origin(), &name, None)
+                    .await
+                    .unwrap(),
+            );
         }
         for (number, bucket) in buckets.iter().enumerate() {
             cluster.bucket = bucket.clone();

@@ -148,7 +148,11 @@ fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_agai
         );
         cluster.await_transition(&simulation, 4).await;
         let name = BucketName::parse("later").unwrap();
-        cluster.bucket = cluster.nodes[4].store.create_bucket(&origin(), &name).await.unwrap();
+        cluster.bucket = cluster.nodes[4]
+            .store
+            .create_bucket(&origin(), &name, None)
+            .await
+            .unwrap();
         cluster.put(4, "later", &large(2)).await.unwrap();
         assert_eq!(cluster.blocks_on(0).len(), 2);
         cluster.delete(4, "later").await.unwrap();

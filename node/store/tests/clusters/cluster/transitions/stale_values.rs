@@ -12,7 +12,7 @@ use trellis_cluster::{Limits, Target};
 use trellis_link::PeerId;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::lock::LockChange;
-use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::{ObjectAddress, ObjectStore};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
@@ -92,7 +92,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
         let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
         let request = cluster.nodes[0]
             .store
-            .change_lock(&origin, &cluster.bucket, &name, None, hold);
+            .change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         for node in 0..3 {
             for number in 0..10 {

@@ -26,7 +26,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange};
-use trellis_s3api::store::{ObjectStore, PutObject};
+use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Epoch, Forced};
 use trellis_spec::register::{Content, Fetch};
@@ -70,7 +70,8 @@ impl Disaster {
         let system = replicas_of_placement(&cluster, Placement::System);
         for number in 0.. {
             let name = BucketName::parse(&format!("bucket-{number}")).unwrap();
-            cluster.bucket = cluster.stores[0].create_bucket(&cluster.origin, &name).await.unwrap();
+            let created = cluster.stores[0].create_bucket(&cluster.origin, &name, None).await;
+            cluster.bucket = created.unwrap();
             let replicas = cluster.replicas_of(bucket_id(&cluster.bucket));
             if shared_replicas(replicas.iter().filter(|node| system.contains(node)).count()) {
                 break;
@@ -293,18 +294,12 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
         let change = settings(Versioning::Enabled, Some(ObjectLock::default()));
-        disaster
-            .store()
-            .change_settings(&origin, &bucket, change)
-            .await
-            .unwrap();
+        let request = disaster.store().change_settings(&origin, &bucket, change);
+        request.await.unwrap();
         disaster.put("a", b"locked").await.unwrap();
         let (name, hold) = (key("a"), LockChange::LegalHold(true));
-        disaster
-            .store()
-            .change_lock(&origin, &bucket, &name, None, hold)
-            .await
-            .unwrap();
+        let object = ObjectAddress::current(&bucket, &name);
+        disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
         assert!(disaster.store().settings_uncached(&bucket).await.unwrap().is_empty());
 
@@ -329,27 +324,18 @@ fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
         disaster.put("a", b"locked").await.unwrap();
         disaster.isolate_stale().await;
         let change = settings(Versioning::Enabled, Some(ObjectLock::default()));
-        disaster
-            .store()
-            .change_settings(&origin, &bucket, change)
-            .await
-            .unwrap();
+        let request = disaster.store().change_settings(&origin, &bucket, change);
+        request.await.unwrap();
         let (name, hold) = (key("a"), LockChange::LegalHold(true));
-        disaster
-            .store()
-            .change_lock(&origin, &bucket, &name, None, hold)
-            .await
-            .unwrap();
+        let object = ObjectAddress::current(&bucket, &name);
+        disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
 
         // Neither an unversioned write nor a suspended one may replace the version.
         assert!(disaster.put("a", b"unversioned").await.is_err());
         let change = settings(Versioning::Suspended, None);
-        disaster
-            .store()
-            .change_settings(&origin, &bucket, change)
-            .await
-            .unwrap();
+        let request = disaster.store().change_settings(&origin, &bucket, change);
+        request.await.unwrap();
         disaster.put("a", b"suspended").await.unwrap();
         disaster.reconcile().await;
         let null = disaster

@@ -11,10 +11,10 @@ use trellis_link::PeerId;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::lock::LockChange;
+use trellis_s3api::object::lock::{Bypass, LockChange};
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
-use trellis_s3api::store::{ObjectReader, ObjectStore};
+use trellis_s3api::store::{ObjectAddress, ObjectStore};
 use trellis_spec::register::Fetch;
 use trellis_spec::version::NewVersion;
 use trellis_spec::version::lock::Lock;
@@ -34,10 +34,23 @@ impl Cluster {
     async fn set_note(&self, node: usize, object_name: &str, text: Option<&'static str>) -> Result<(), StoreError> {
         let (store, key, name, object) = (&self.stores[node], key(object_name), name(), WriteCondition::none());
         let Some(text) = text else {
-            return (store.delete_annotation(&self.origin, &self.bucket, &key, &name, object)).await;
+            return (store.delete_annotation(
+                &self.origin,
+                ObjectAddress::current(&self.bucket, &key),
+                &name,
+                object,
+                Bypass::None,
+            ))
+            .await;
         };
         let (put, text) = (PutAnnotation { name, object }, Body::from_bytes(text));
-        let request = store.put_annotation(&self.origin, &self.bucket, &key, put, text);
+        let request = store.put_annotation(
+            &self.origin,
+            ObjectAddress::current(&self.bucket, &key),
+            put,
+            text,
+            Bypass::None,
+        );
         request.await.map(drop)
     }
 
@@ -46,12 +59,15 @@ impl Cluster {
         let (store, key) = (&self.stores[1], key(object_name));
         if uses_listing {
             let page = store
-                .list_annotations(&self.bucket, &key, AnnotationScan::first(10))
+                .list_annotations(ObjectAddress::current(&self.bucket, &key), AnnotationScan::first(10))
                 .await;
             let size = page.unwrap().entries.first().map(|entry| entry.info.size);
             return size == Some(OLD.len() as u64);
         }
-        let reader = match store.get_annotation(&self.bucket, &key, &name()).await {
+        let reader = match store
+            .get_annotation(ObjectAddress::current(&self.bucket, &key), &name())
+            .await
+        {
             Err(StoreError::NoSuchAnnotation) => return false,
             found => found.unwrap(),
         };
@@ -80,7 +96,11 @@ fn an_annotation_that_was_read_under_a_lock_survives_a_change_in_flight() {
                 let lock_and_read = async {
                     cluster.sleep(Duration::from_millis(delay_ms)).await;
                     let (key, hold) = (key(object), LockChange::LegalHold(true));
-                    let request = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
+                    let request = cluster.stores[1].change_lock(
+                        &cluster.origin,
+                        ObjectAddress::current(&cluster.bucket, &key),
+                        hold,
+                    );
                     request.await.unwrap();
                     cluster.has_old_note(object, uses_listing).await
                 };
@@ -104,7 +124,7 @@ fn an_annotation_of_a_locked_version_cannot_be_changed_through_an_extra_version(
         cluster.put("a", b"content").await.unwrap();
         cluster.set_note(0, "a", Some(OLD)).await.unwrap();
         let (store, key, hold) = (&cluster.stores[0], key("a"), LockChange::LegalHold(true));
-        let request = store.change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
+        let request = store.change_lock(&cluster.origin, ObjectAddress::current(&cluster.bucket, &key), hold);
         request.await.unwrap();
         // Another attempt of the same PUT stores the same object, and becomes the current version.
         let versions = &store.objects.versions;

@@ -8,8 +8,7 @@ use trellis_env::simulation::Simulation;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::Versioning;
-use trellis_s3api::store::ObjectStore;
-use trellis_s3api::store::versions::ObjectVersion;
+use trellis_s3api::store::{ObjectAddress, ObjectStore};
 
 use crate::fixtures::key;
 use crate::store::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
@@ -31,7 +30,8 @@ impl Cluster {
 
     async fn restore_by_id(&self, name: &str, version: &VersionId) -> VersionId {
         let (key, none) = (&key(name), WriteCondition::none());
-        let restored = self.stores[2].restore_version(&self.origin, &self.bucket, ObjectVersion { key, version }, none);
+        let restored =
+            self.stores[2].restore_version(&self.origin, ObjectAddress::by_id(&self.bucket, key, version), none);
         VersionId::from_metadata(&restored.await.unwrap().metadata).unwrap()
     }
 }

@@ -15,9 +15,9 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Bypass, LockChange, Mode, Retention};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
-use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
 use trellis_s3api::store::scan::Scan;
+use trellis_s3api::store::{ObjectAddress, ObjectStore};
 use trellis_store::common::support::CoordinatorExt;
 
 use crate::fixtures::{get, key};
@@ -105,7 +105,7 @@ fn a_node_that_missed_the_enabling_of_versioning_reads_and_writes_versions() {
                 2 => assert!(!cluster.put_via(2, "a", b"newer").await.is_null()),
                 _ => {
                     let key = key("a");
-                    let deleted = stale.delete(&cluster.origin, &cluster.bucket, &key, Default::default());
+                    let deleted = stale.delete_object(&cluster.origin, &cluster.bucket, &key, Default::default());
                     assert!(deleted.await.unwrap().is_delete_marker);
                 }
             }
@@ -149,7 +149,11 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
             key("a"),
             LockChange::Retention(Some(Retention { mode, until }), Bypass::None),
         );
-        let request = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, Some(&id), change);
+        let request = cluster.stores[1].change_lock(
+            &cluster.origin,
+            ObjectAddress::by_id(&cluster.bucket, &key, &id),
+            change,
+        );
         request.await.unwrap();
 
         assert_eq!(cluster.delete_by_id("a", &id).await, Err(StoreError::ObjectLocked));
@@ -177,7 +181,7 @@ fn neither_a_race_nor_a_fast_clock_destroys_an_annotation_of_a_retained_version(
         let mode = Mode::Compliance;
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         cluster.stores[1]
-            .change_lock(origin, bucket, key, None, change)
+            .change_lock(origin, ObjectAddress::current(bucket, key), change)
             .await
             .unwrap();
 
@@ -186,16 +190,24 @@ fn neither_a_race_nor_a_fast_clock_destroys_an_annotation_of_a_retained_version(
             let (name, object) = (name.clone(), WriteCondition::none());
             store.put_annotation(
                 origin,
-                bucket,
-                key,
+                ObjectAddress::current(bucket, key),
                 PutAnnotation { name, object },
                 Body::from_bytes("text"),
+                Bypass::None,
             )
         });
         let results = join_all(puts).await;
         assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
 
-        let delete = || cluster.stores[0].delete_annotation(origin, bucket, key, &name, WriteCondition::none());
+        let delete = || {
+            cluster.stores[0].delete_annotation(
+                origin,
+                ObjectAddress::current(bucket, key),
+                &name,
+                WriteCondition::none(),
+                Bypass::None,
+            )
+        };
         cluster.nodes[0].jump_clock(9_000_000);
         assert_eq!(delete().await, Err(StoreError::ObjectLocked));
         cluster.sleep(Duration::from_secs(10)).await;
@@ -215,7 +227,8 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
             .await;
         let hold = async |name| {
             let (key, change) = (key(name), LockChange::LegalHold(true));
-            let request = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &key, None, change);
+            let request =
+                cluster.stores[0].change_lock(&cluster.origin, ObjectAddress::current(&cluster.bucket, &key), change);
             request.await.map(drop)
         };
         assert_eq!(hold("locked").await, Ok(()));

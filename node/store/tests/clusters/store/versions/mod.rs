@@ -18,8 +18,8 @@ use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::listing::{Entry, Query};
 use trellis_s3api::store::scan::UploadBound;
-use trellis_s3api::store::versions::{DeleteObject, ListedVersion, ObjectVersion, VersionBound, list_versions};
-use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
+use trellis_s3api::store::versions::{DeleteObject, ListedVersion, VersionBound, list_versions};
+use trellis_s3api::store::{GetObject, ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api_testing::conformance::run_versioning;
 
 use super::collection::Cluster;
@@ -42,14 +42,15 @@ impl Cluster {
     pub(super) async fn put_via(&self, node: usize, name: &str, bytes: &[u8]) -> VersionId {
         let (key, body) = (key(name), Body::from_bytes(bytes.to_vec()));
         let put = self.stores[node].put_object(&self.origin, &self.bucket, &key, PutObject::default(), body);
-        VersionId::from_metadata(&put.await.unwrap().metadata).unwrap()
+        VersionId::from_metadata(&put.await.unwrap().info.metadata).unwrap()
     }
 
     pub(super) async fn read_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
         let key = &key(name);
         let reader = self.stores[1]
-            .get_version(&self.bucket, ObjectVersion { key, version })
-            .await?;
+            .get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
+            .await
+            .result?;
         let size = reader.info().size;
         Ok(reader.read(0..size).try_collect::<Vec<_>>().await?.concat())
     }
@@ -60,7 +61,7 @@ impl Cluster {
             ..DeleteObject::default()
         };
         self.stores[0]
-            .delete(&self.origin, &self.bucket, &key(name), delete)
+            .delete_object(&self.origin, &self.bucket, &key(name), delete)
             .await
             .map(drop)
     }

@@ -11,7 +11,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::reservation::Reservation;
-use trellis_s3api::store::{CopyObject, ObjectStore};
+use trellis_s3api::store::{CopyObject, GetObject, HeadObject, ObjectStore};
 
 use crate::fixtures::key;
 use crate::store::collection::{Cluster, bytes};
@@ -38,9 +38,12 @@ impl Cluster {
             key: None,
             annotations: AnnotationDirective::Copy,
         };
-        let source = store.get_object(&self.bucket, &key("source")).await?;
+        let source = store
+            .get_object(GetObject::current(&self.bucket, &key("source")))
+            .await
+            .result?;
         let write = store.copy_object(&self.origin, source, &self.bucket, &key_of_copy, copy);
-        Ok(VersionId::from_metadata(&write.await?.metadata))
+        Ok(VersionId::from_metadata(&write.await?.info.metadata))
     }
 
     async fn ids_of(&self, name: &str) -> Vec<VersionId> {
@@ -92,8 +95,9 @@ fn copies_and_completions_use_their_reserved_id() {
             assert_eq!(cluster.ids_of(name).await, [id], "{name}");
         }
         let copy = cluster.stores[1]
-            .head_object(&cluster.bucket, &key("copy"))
+            .head_object(HeadObject::current(&cluster.bucket, &key("copy")))
             .await
+            .result
             .unwrap();
         let retention = Lock::from_metadata(&copy.metadata).retention.unwrap();
         assert!(

@@ -10,9 +10,9 @@ use trellis_cluster::{
 };
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
-use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::versions::DeleteObject;
 use trellis_spec::flaw::Sound;
 use trellis_spec::row::{BlockName, Placement};
 use trellis_storage::{CORRUPT_VALUE, Change};
@@ -140,7 +140,7 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
                 let name = key(name);
                 let deletion = disaster
                     .store()
-                    .delete_object(origin, bucket, &name, WriteCondition::none());
+                    .delete_object(origin, bucket, &name, DeleteObject::default());
                 deletion.await.unwrap();
             }
             disaster.cluster.sleep(Duration::from_secs(20)).await;
@@ -279,7 +279,7 @@ fn blocks_of_a_lost_part_are_kept_until_its_object_is_deleted() {
 
         let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
         let name = key("film");
-        let deletion = (disaster.store()).delete_object(origin, bucket, &name, WriteCondition::none());
+        let deletion = (disaster.store()).delete_object(origin, bucket, &name, DeleteObject::default());
         deletion.await.unwrap();
         disaster.cluster.sleep(2 * COLLECTION_TIME).await;
         assert!(!disaster.surviving_blocks().contains(&BlockName::of(&body)));
