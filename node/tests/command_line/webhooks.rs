@@ -1,8 +1,8 @@
-//! `trellis webhook`: finding and dropping events that cannot be delivered.
+//! Webhooks: what an event reports, and finding and dropping events that cannot be delivered.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -10,8 +10,11 @@ use trellis_testkit::sign::sign_version_2;
 
 use super::support::{fails, free_ports, json as run_json, ok, start_dev, status, text};
 
-/// Sends a PUT request with a version 2 presigned URL.
-fn put(home: &Path, key: &Value, resource: &str, body: &str) {
+const RULES: &str = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::audit:webhook</Queue>\
+                     <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
+
+/// Sends a PUT request with a version 2 presigned URL, and returns the response.
+fn put(home: &Path, key: &Value, resource: &str, body: &str) -> String {
     const EXPIRES: u64 = 4_000_000_000;
     let endpoints = fs::read_to_string(home.join("endpoints.txt")).unwrap();
     let address = endpoints.trim().strip_prefix("http://").unwrap();
@@ -27,6 +30,7 @@ fn put(home: &Path, key: &Value, resource: &str, body: &str) {
     stream.write_all(request.as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    response
 }
 
 #[test]
@@ -38,9 +42,7 @@ fn operator_lists_and_drops_undeliverable_events() {
     assert!(ok(&["webhook", "list", "--data", data]).contains("idle"));
     let key = run_json(&["key", "create", "app", "--json", "--data", data]);
     ok(&["bucket", "create", "photos", "--owner", "app", "--data", data]);
-    let rules = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::audit:webhook</Queue>\
-                 <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
-    put(home.path(), &key, "/photos?notification", rules);
+    put(home.path(), &key, "/photos?notification", RULES);
     for object in ["/photos/a%1Bb", "/photos/b", "/photos/c"] {
         put(home.path(), &key, object, "body");
     }
@@ -89,4 +91,38 @@ fn operator_lists_and_drops_undeliverable_events() {
     assert_eq!(queues, json!([{ "name": "audit", "buckets": [] }]));
     let error = fails(1, &["webhook", "events", "typo", "photos", "--data", data]);
     assert!(error.contains("no webhook named \"typo\""), "{error}");
+}
+
+#[test]
+fn event_names_the_request_that_caused_it() {
+    let home = tempfile::tempdir().unwrap();
+    let data = text(home.path());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let webhook = format!("audit=http://{}/", listener.local_addr().unwrap());
+    let mut running = start_dev(home.path(), &["--admin", "off", "--webhook", &webhook]);
+    let key = run_json(&["key", "create", "app", "--json", "--data", data]);
+    ok(&["bucket", "create", "photos", "--owner", "app", "--data", data]);
+    put(home.path(), &key, "/photos?notification", RULES);
+    let response = put(home.path(), &key, "/photos/a", "body");
+
+    let mut connection = None;
+    running.wait_until("the node connects to the webhook", || {
+        connection = listener.accept().ok();
+        connection.is_some()
+    });
+    let (stream, _) = connection.unwrap();
+    stream.set_nonblocking(false).unwrap();
+    let mut reader = BufReader::new(stream);
+    // An empty line ends the headers.
+    assert!(reader.by_ref().lines().any(|line| line.unwrap().is_empty()));
+    let mut messages = serde_json::Deserializer::from_reader(reader).into_iter::<Value>();
+    let message = messages.next().unwrap().unwrap();
+
+    let record = &message["Records"][0];
+    assert_eq!(record["userIdentity"]["principalId"], key["id"], "{message}");
+    assert_eq!(record["requestParameters"]["sourceIPAddress"], "127.0.0.1");
+    let request_id = record["responseElements"]["x-amz-request-id"].as_str().unwrap();
+    let header = format!("x-amz-request-id: {request_id}\r\n");
+    assert!(response.to_lowercase().contains(&header.to_lowercase()), "{response}");
 }
