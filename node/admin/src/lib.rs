@@ -90,6 +90,7 @@ pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState}
 pub use status::local::no_role::{NoRole, log_removal};
 pub use status::local::setup_variables::SetupVariables;
 pub use status::local::warnings::log_warnings;
+pub use status::local::workers::ListedWorker;
 pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
 pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{Client, ClientError, DiscardVersion};
 use trellis_cluster::folder::NodeFolder;
-use trellis_cluster::{Worker, WorkerReport, WorkerState};
+use trellis_cluster::{Job, WorkerReport, WorkerState};
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
 use super::terminal::admin::AdminArgs;
@@ -189,8 +189,8 @@ impl Repair {
             Repair::ImportBlocks(import) => return import.run(),
             Repair::Lost(lost) => return lost.run(),
             Repair::Reconcile(reconcile) => return reconcile.run(),
-            Repair::Compare(Compare { options }) => (options, "compare", Worker::Comparison),
-            Repair::Scrub(Scrub { options }) => (options, "scrub", Worker::Scrub),
+            Repair::Compare(Compare { options }) => (options, "compare", Job::Comparison),
+            Repair::Scrub(Scrub { options }) => (options, "scrub", Job::Scrub),
         };
         let RunOptions { wait, admin } = options;
         admin.with_node(async |mut node| {
@@ -223,7 +223,7 @@ impl Repair {
     }
 }
 
-async fn worker_report(node: &mut Client, worker: Worker) -> Result<WorkerReport, ClientError> {
+async fn worker_report(node: &mut Client, worker: Job) -> Result<WorkerReport, ClientError> {
     let workers: Vec<WorkerReport> = node.get("/v1/workers").await?;
     let found = workers.into_iter().find(|report| report.worker == worker);
     Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))

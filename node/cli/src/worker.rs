@@ -1,7 +1,8 @@
 //! `trellis worker`.
 
 use clap::{Args, Subcommand};
-use trellis_cluster::{ListedWorker, PartitionWork, Worker as WorkerKind, WorkerReport, WorkerState};
+use trellis_admin::ListedWorker;
+use trellis_cluster::{Job, PartitionWork, WorkerReport, WorkerState};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
@@ -93,7 +94,7 @@ fn row(name: &str, report: &WorkerReport) -> [String; 7] {
 /// anti-entropy repair take one step for the rows of a partition, and another for its blocks.
 pub(super) fn steps_of(report: &WorkerReport) -> (u64, u64) {
     let (done, total) = (report.steps_done, report.steps);
-    if !matches!(report.worker, WorkerKind::Migration | WorkerKind::Comparison) {
+    if !matches!(report.worker, Job::Migration | Job::Comparison) {
         return (done, total);
     }
     let done = if done < total { done / 2 } else { done.div_ceil(2) };
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn partitions_are_counted_as_in_the_layout() {
-        let progress = |worker: WorkerKind, steps_done, steps| {
+        let progress = |worker: Job, steps_done, steps| {
             let report = WorkerReport {
                 steps,
                 steps_done,
@@ -152,8 +153,8 @@ mod tests {
             };
             row(worker.name(), &report)[2].clone()
         };
-        assert_eq!(progress(WorkerKind::Comparison, 511, 512), "255 of 256 partitions");
-        assert_eq!(progress(WorkerKind::Migration, 512, 512), "256 of 256 partitions");
-        assert_eq!(progress(WorkerKind::TombstoneGc, 256, 256), "256 of 256 partitions");
+        assert_eq!(progress(Job::Comparison, 511, 512), "255 of 256 partitions");
+        assert_eq!(progress(Job::Migration, 512, 512), "256 of 256 partitions");
+        assert_eq!(progress(Job::TombstoneGc, 256, 256), "256 of 256 partitions");
     }
 }

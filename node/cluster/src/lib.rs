@@ -41,7 +41,7 @@ use trellis_env::sync;
 pub use changes::Changes;
 pub use common::amount::{Amount, Count};
 pub use common::item_keys;
-pub use common::job::{Job, Worker};
+pub use common::job::Job;
 pub use common::key_locks::KeyLocks;
 pub use common::limits::{LimitError, Limits};
 pub use coordinator::blocks::{BlockError, BlockFailure};
@@ -79,7 +79,7 @@ pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,
 };
 pub use health::traffic::{NodeHistory, traffic_of_peers};
-pub use health::workers::{ListedWorker, worker_reports};
+pub use health::workers::worker_reports;
 pub use inventory::contact::Absence;
 pub use inventory::conversion::{ConversionPause, ConversionReport};
 pub use inventory::copy_counter::CopyCounter;

@@ -1,7 +1,7 @@
 //! Metrics for background workers.
 
 use prometheus_client::encoding::EncodeLabelSet;
-use trellis_cluster::{Worker, WorkerReport, WorkerState};
+use trellis_cluster::{Job, WorkerReport, WorkerState};
 
 use super::gauges::Gauges;
 
@@ -13,7 +13,8 @@ struct WorkerLabels {
 pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     // The membership worker is omitted. It never finishes, and its progress only counts connected peers, which have
     // their own metrics.
-    let workers = workers.iter().filter(|report| report.worker != Worker::Membership);
+    let has_metrics = |job: Job| job != Job::Membership && job.parent().is_none();
+    let workers = workers.iter().filter(|report| has_metrics(report.worker));
     let labelled_reports = || workers.clone().map(|report| (worker_labels(report.worker), report));
     let in_state =
         |state| move |(labels, report): (WorkerLabels, &WorkerReport)| (labels, u64::from(report.state == state));
@@ -55,6 +56,6 @@ pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     gauges.gauge_family("worker_failed_timestamp_seconds", "Time of the last error", error_times);
 }
 
-fn worker_labels(worker: Worker) -> WorkerLabels {
+fn worker_labels(worker: Job) -> WorkerLabels {
     WorkerLabels { worker: worker.name() }
 }

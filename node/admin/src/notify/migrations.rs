@@ -59,7 +59,7 @@ impl Migrations {
 
 #[cfg(test)]
 mod tests {
-    use trellis_cluster::{Worker, WorkerReport};
+    use trellis_cluster::{Job, WorkerReport};
     use trellis_spec::layout::Partition;
 
     use super::*;
@@ -79,7 +79,7 @@ mod tests {
                     ..Amount::default()
                 },
                 last_error: failed_ms.map(error),
-                ..WorkerReport::idle(Worker::Migration)
+                ..WorkerReport::idle(Job::Migration)
             }),
             ..ReplicaReport::default()
         }

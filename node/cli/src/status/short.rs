@@ -3,7 +3,7 @@
 use trellis_admin::{
     LinkState, NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, StatusReport, free_for_blocks,
 };
-use trellis_cluster::Worker;
+use trellis_cluster::Job;
 
 use super::{own_role, protection, state, unassigned_nodes, verdict, work};
 use crate::names::Names;
@@ -52,7 +52,7 @@ fn problems(problems: &[Problem]) -> String {
 
 /// The work that restores redundancy.
 fn copying(nodes: &[NodeWork]) -> Vec<NodeWork> {
-    let workers = [Worker::Migration, Worker::Comparison].map(Worker::name);
+    let workers = [Job::Migration, Job::Comparison].map(Job::name);
     let mut nodes = nodes.to_vec();
     for node in &mut nodes {
         (node.work).retain(|work| work.bytes_per_s > 0 && workers.contains(&work.worker.as_str()));

@@ -3,68 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 /// A background job. Each has its own progress, and its own [conditions](crate::permit) for removing data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Job {
-    Migration,
-    Handover,
-    Conversion,
-    Comparison,
-    Scrub,
-    Collector,
-    UsageScan,
-    TombstoneGc,
-    Membership,
-    Lifecycle,
-    UploadExpiry,
-    Webhooks,
-    Sharding,
-}
-
-impl Job {
-    /// Each job with the [`Worker`] that it is listed under. That type is released, so it cannot name the later jobs.
-    pub const ALL: [(Job, Worker); 13] = [
-        (Job::Migration, Worker::Migration),
-        (Job::Handover, Worker::Migration),
-        (Job::Conversion, Worker::Migration),
-        (Job::Comparison, Worker::Comparison),
-        (Job::Scrub, Worker::Scrub),
-        (Job::Collector, Worker::Collector),
-        (Job::UsageScan, Worker::Collector),
-        (Job::TombstoneGc, Worker::TombstoneGc),
-        (Job::Membership, Worker::Membership),
-        (Job::Lifecycle, Worker::Lifecycle),
-        (Job::UploadExpiry, Worker::UploadExpiry),
-        (Job::Webhooks, Worker::Webhooks),
-        (Job::Sharding, Worker::Sharding),
-    ];
-
-    pub fn worker(self) -> Worker {
-        Job::ALL[self as usize].1
-    }
-
-    /// The name of a job that has no [`Worker`] of its own.
-    pub fn subordinate_name(self) -> Option<&'static str> {
-        let names = [
-            (Job::Handover, "handover"),
-            (Job::Conversion, "conversion"),
-            (Job::UsageScan, "usage-scan"),
-        ];
-        names.into_iter().find_map(|(job, name)| (job == self).then_some(name))
-    }
-}
-
-impl From<Worker> for Job {
-    fn from(worker: Worker) -> Self {
-        let first = Job::ALL.into_iter().find(|(_, listed)| *listed == worker);
-        first.expect("every worker has a job").0
-    }
-}
-
-/// A background worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Worker", description = "A background worker.")
+)]
 #[serde(rename_all = "kebab-case")]
-pub enum Worker {
+pub enum Job {
     /// Copies the partitions that a new layout assigned to this node.
     Migration,
     /// Runs anti-entropy repair: compares data with the other replicas and copies the missing data.
@@ -86,36 +32,83 @@ pub enum Worker {
     Webhooks,
     /// Moves ranges of keys between the shards of a bucket.
     Sharding,
+    /// Removes the data of partitions that this node has left.
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    Handover,
+    /// Converts blocks between copies and shares.
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    Conversion,
+    /// Finds the blocks that rows use, after a forced layout.
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    UsageScan,
 }
 
-impl Worker {
-    /// The name of the worker in commands and metrics.
-    pub fn name(self) -> &'static str {
+impl Job {
+    pub const ALL: [Job; 13] = [
+        Job::Migration,
+        Job::Comparison,
+        Job::Scrub,
+        Job::Collector,
+        Job::TombstoneGc,
+        Job::Membership,
+        Job::Lifecycle,
+        Job::UploadExpiry,
+        Job::Webhooks,
+        Job::Sharding,
+        Job::Handover,
+        Job::Conversion,
+        Job::UsageScan,
+    ];
+
+    /// The job under which the admin API lists this one. A job with a parent has no metrics, and peers do not learn its
+    /// progress.
+    pub fn parent(self) -> Option<Job> {
         match self {
-            Worker::Migration => "migration",
-            Worker::Comparison => "comparison",
-            Worker::Scrub => "scrub",
-            Worker::Collector => "collector",
-            Worker::TombstoneGc => "forgetter",
-            Worker::Membership => "membership",
-            Worker::Lifecycle => "lifecycle",
-            Worker::UploadExpiry => "upload-expiry",
-            Worker::Webhooks => "webhooks",
-            Worker::Sharding => "sharding",
+            Job::Handover | Job::Conversion => Some(Job::Migration),
+            Job::UsageScan => Some(Job::Collector),
+            Job::Migration
+            | Job::Comparison
+            | Job::Scrub
+            | Job::Collector
+            | Job::TombstoneGc
+            | Job::Membership
+            | Job::Lifecycle
+            | Job::UploadExpiry
+            | Job::Webhooks
+            | Job::Sharding => None,
         }
     }
 
-    /// The unit of the worker's steps.
+    /// The name of the job in commands and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Job::Migration => "migration",
+            Job::Comparison => "comparison",
+            Job::Scrub => "scrub",
+            Job::Collector => "collector",
+            Job::TombstoneGc => "forgetter",
+            Job::Membership => "membership",
+            Job::Lifecycle => "lifecycle",
+            Job::UploadExpiry => "upload-expiry",
+            Job::Webhooks => "webhooks",
+            Job::Sharding => "sharding",
+            Job::Handover => "handover",
+            Job::Conversion => "conversion",
+            Job::UsageScan => "usage-scan",
+        }
+    }
+
+    /// The unit of the job's steps.
     pub fn unit(self) -> &'static str {
         match self {
-            Worker::Migration | Worker::Comparison | Worker::TombstoneGc => "partitions",
-            Worker::Scrub => "blocks",
-            Worker::Collector => "rows",
-            Worker::Membership => "nodes connected",
-            Worker::Lifecycle => "buckets",
-            Worker::UploadExpiry => "uploads",
-            Worker::Webhooks => "events",
-            Worker::Sharding => "MiB",
+            Job::Migration | Job::Handover | Job::Conversion | Job::Comparison | Job::TombstoneGc => "partitions",
+            Job::Scrub => "blocks",
+            Job::Collector | Job::UsageScan => "rows",
+            Job::Membership => "nodes connected",
+            Job::Lifecycle => "buckets",
+            Job::UploadExpiry => "uploads",
+            Job::Webhooks => "events",
+            Job::Sharding => "MiB",
         }
     }
 }

@@ -10,15 +10,12 @@ use super::condition::ConditionReply;
 use super::reason::{NodeReports, Reason};
 use super::redundancy::MissingCopies;
 use crate::common::amount::Amount;
-use crate::common::job::Worker;
+use crate::common::job::Job;
 
 /// The workers that copy data, and the reasons for missing data that each of them resolves.
-const COPIERS: [(Worker, &[Reason]); 2] = [
-    (Worker::Migration, &[Reason::Syncing]),
-    (
-        Worker::Comparison,
-        &[Reason::Missed, Reason::Comparing, Reason::Starting],
-    ),
+const COPIERS: [(Job, &[Reason]); 2] = [
+    (Job::Migration, &[Reason::Syncing]),
+    (Job::Comparison, &[Reason::Missed, Reason::Comparing, Reason::Starting]),
 ];
 
 /// Replaces the estimates of the nodes that are copying blocks.
@@ -65,7 +62,7 @@ pub(super) fn withhold_partial_estimates(groups: &mut [MissingCopies], reports: 
         };
         if (condition.uncompared.iter()).any(|partition| !report.held.contains_key(partition)) {
             group.left_s = None;
-            condition.work.retain(|work| work.worker != Worker::Comparison.name());
+            condition.work.retain(|work| work.worker != Job::Comparison.name());
         }
     }
 }

@@ -28,7 +28,7 @@ use super::trees::SentTrees;
 use super::workers::{WorkerReport, WorkerState, Workers};
 use crate::blocks::presence::DiskScans;
 use crate::common::amount::{Amount, Count};
-use crate::common::job::Worker;
+use crate::common::job::Job;
 use crate::layouts::LayoutSnapshot;
 
 /// The state of a node's replicas, as verified by that node.
@@ -210,9 +210,9 @@ impl RepairState {
             disk_away: false,
             away: self.contact.unreachable(|node| storage_nodes.contains(&node)),
             held: self.copies.all_sizes(),
-            sync: self.workers.of(env, Worker::Migration),
+            sync: self.workers.of(env, Job::Migration),
             comparison_left_s: self
-                .seconds_left(env, Worker::Comparison)
+                .seconds_left(env, Job::Comparison)
                 .or_else(|| self.next_round_s(env))
                 // No comparison repairs a row that has stayed corrupt.
                 .filter(|_| self.corrupt.get().count == 0),
@@ -227,14 +227,14 @@ impl RepairState {
         }
     }
 
-    fn seconds_left(&self, env: &Env, worker: Worker) -> Option<u64> {
+    fn seconds_left(&self, env: &Env, worker: Job) -> Option<u64> {
         self.workers.of(env, worker)?.seconds_left
     }
 
     /// Estimates the seconds until the next round finishes, if none is running: its delay plus the duration of the last
     /// round.
     fn next_round_s(&self, env: &Env) -> Option<u64> {
-        let idle = self.workers.of(env, Worker::Comparison)?;
+        let idle = self.workers.of(env, Job::Comparison)?;
         (idle.state == WorkerState::Idle).then(|| COMPARE_DELAY.as_secs() + idle.seconds)
     }
 }

@@ -12,7 +12,7 @@ use trellis_spec::layout::Partition;
 
 use super::retries::RetryEvents;
 use crate::common::amount::Amount;
-use crate::common::job::{Job, Worker};
+use crate::common::job::Job;
 
 /// The progress of runs that are shorter than this is not reported to peers.
 const LONG_RUN_S: u64 = 5;
@@ -73,7 +73,7 @@ pub enum WorkerState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerReport {
     /// The worker.
-    pub worker: Worker,
+    pub worker: Job,
     /// The state of the worker.
     pub state: WorkerState,
     /// The reason why the worker is blocked, if it is.
@@ -172,8 +172,8 @@ struct Work {
 
 impl WorkerReport {
     /// The report of a worker that has not run yet.
-    pub fn idle(worker: Worker) -> Self {
-        Work::default().report(worker, Duration::ZERO)
+    pub fn idle(job: Job) -> Self {
+        Work::default().report(job, Duration::ZERO)
     }
 }
 
@@ -242,7 +242,7 @@ impl Progress<'_> {
     pub fn report(self) -> WorkerReport {
         let (table, idle) = (self.workers.table.lock(), Work::default());
         let work = table.get(&self.job).unwrap_or(&idle);
-        work.report(self.job.worker(), self.env.clock.monotonic())
+        work.report(self.job, self.env.clock.monotonic())
     }
 
     fn update(self, change: impl FnOnce(&mut Work)) {
@@ -257,36 +257,36 @@ impl Workers {
     }
 
     /// Lists a worker as idle before its first run.
-    pub fn register(&self, worker: Worker) {
-        self.update(worker.into(), |_| {});
+    pub fn register(&self, job: Job) {
+        self.update(job, |_| {});
     }
 
     /// Counts a completed step.
-    pub fn step(&self, worker: Worker) {
-        self.update(worker.into(), |work| work.steps_done += 1);
+    pub fn step(&self, job: Job) {
+        self.update(job, |work| work.steps_done += 1);
     }
 
     /// Adds to the amount of processed data.
-    pub fn record_processed(&self, worker: Worker, amount: Amount) {
-        self.update(worker.into(), |work| work.done = work.done.plus(amount));
+    pub fn record_processed(&self, job: Job, amount: Amount) {
+        self.update(job, |work| work.done = work.done.plus(amount));
     }
 
     /// Sets the number of steps that remain after those in progress.
-    pub fn set_remaining_steps(&self, worker: Worker, steps: usize) {
-        self.update(worker.into(), |work| {
+    pub fn set_remaining_steps(&self, job: Job, steps: usize) {
+        self.update(job, |work| {
             work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
         });
     }
 
     /// Records that work on a partition has started.
-    pub fn enter(&self, env: &Env, worker: Worker, partition: Partition) {
+    pub fn enter(&self, env: &Env, job: Job, partition: Partition) {
         let entry = (env.clock.monotonic(), Amount::default());
-        self.update(worker.into(), |work| _ = work.partitions.insert(partition, entry));
+        self.update(job, |work| _ = work.partitions.insert(partition, entry));
     }
 
     /// Adds to the amount of data that was copied for a partition.
-    pub fn copied(&self, worker: Worker, partition: Partition, amount: Amount) {
-        self.update(worker.into(), |work| {
+    pub fn copied(&self, job: Job, partition: Partition, amount: Amount) {
+        self.update(job, |work| {
             work.done = work.done.plus(amount);
             if let Some((_, done)) = work.partitions.get_mut(&partition) {
                 *done = done.plus(amount);
@@ -295,15 +295,14 @@ impl Workers {
     }
 
     /// Records that work on a partition has ended, successfully or not.
-    pub fn leave(&self, worker: Worker, partition: Partition) {
-        self.update(worker.into(), |work| _ = work.partitions.remove(&partition));
+    pub fn leave(&self, job: Job, partition: Partition) {
+        self.update(job, |work| _ = work.partitions.remove(&partition));
     }
 
-    /// The reports of all workers that have registered or run.
+    /// The reports of all jobs that have registered or run.
     pub fn report(&self, env: &Env) -> Vec<WorkerReport> {
         let (now, table) = (env.clock.monotonic(), self.table.lock());
-        let workers = table.iter().filter(|(job, _)| job.subordinate_name().is_none());
-        workers.map(|(job, work)| work.report(job.worker(), now)).collect()
+        table.iter().map(|(job, work)| work.report(*job, now)).collect()
     }
 
     /// The progress of the long runs that are in progress.
@@ -313,12 +312,9 @@ impl Workers {
             let (since, bytes_before) = work.rate_samples[0];
             let millis = now.saturating_sub(since).as_millis().max(1);
             let bytes_per_s = u128::from(work.done.bytes.saturating_sub(bytes_before)) * 1000 / millis;
-            WorkProgress::of(
-                &work.report(job.worker(), now),
-                bytes_per_s.try_into().unwrap_or(u64::MAX),
-            )
+            WorkProgress::of(&work.report(*job, now), bytes_per_s.try_into().unwrap_or(u64::MAX))
         };
-        let workers = table.iter().filter(|(job, _)| job.subordinate_name().is_none());
+        let workers = table.iter().filter(|(job, _)| job.parent().is_none());
         workers.filter_map(progress).collect()
     }
 
@@ -332,12 +328,9 @@ impl Workers {
     }
 
     /// The report of one worker, if it has registered or run.
-    pub fn of(&self, env: &Env, worker: Worker) -> Option<WorkerReport> {
+    pub fn of(&self, env: &Env, job: Job) -> Option<WorkerReport> {
         let now = env.clock.monotonic();
-        self.table
-            .lock()
-            .get(&worker.into())
-            .map(|work| work.report(worker, now))
+        self.table.lock().get(&job).map(|work| work.report(job, now))
     }
 
     fn update(&self, job: Job, change: impl FnOnce(&mut Work)) {
@@ -351,7 +344,7 @@ impl Work {
         self.paused = paused;
     }
 
-    fn report(&self, worker: Worker, now: Duration) -> WorkerReport {
+    fn report(&self, job: Job, now: Duration) -> WorkerReport {
         let duration = match self.state {
             WorkerState::Working => now.saturating_sub(self.started),
             WorkerState::Idle | WorkerState::Paused => self.duration,
@@ -363,7 +356,7 @@ impl Work {
             seconds: now.saturating_sub(*started).as_secs(),
         };
         WorkerReport {
-            worker,
+            worker: job,
             state: self.state,
             paused: self.paused.clone(),
             steps: self.steps,

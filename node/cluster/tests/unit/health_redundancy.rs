@@ -7,7 +7,7 @@ use trellis_cluster::health::reason::{NodeReports, Reason};
 use trellis_cluster::health::redundancy::{Redundancy, combine_reports};
 use trellis_cluster::inventory::repair_state::ReplicaReport;
 use trellis_cluster::layouts::LayoutSnapshot;
-use trellis_cluster::{Count, Worker, WorkerReport, WorkerState};
+use trellis_cluster::{Count, Job, WorkerReport, WorkerState};
 use trellis_spec::layout::{Knowledge, Layout, LayoutVersion, Member, Partition, initial};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
@@ -121,7 +121,7 @@ fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
         held: BTreeMap::from([(Partition(0), size)]),
         sync: Some(WorkerReport {
             seconds_left: Some(30),
-            ..WorkerReport::idle(Worker::Migration)
+            ..WorkerReport::idle(Job::Migration)
         }),
         comparison_left_s: Some(2),
         ..in_sync()
@@ -163,7 +163,7 @@ fn intact_replica_is_reported_as_syncing_only_if_its_sync_fails() {
     let assess = |state| {
         let sync = WorkerReport {
             state,
-            ..WorkerReport::idle(Worker::Migration)
+            ..WorkerReport::idle(Job::Migration)
         };
         let report = assess_with_third(Some(ReplicaReport {
             unsynced: vec![Partition(0)],

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use trellis_cluster::events::Progress;
-use trellis_cluster::{Coordinator, Job, Worker};
+use trellis_cluster::{Coordinator, Job};
 
 use crate::common::support::CoordinatorExt;
 
@@ -17,7 +17,7 @@ pub struct WebhookProgress {
 
 impl WebhookProgress {
     pub fn new(coordinator: Arc<Coordinator>) -> Self {
-        coordinator.worker_progress().register(Worker::Webhooks);
+        coordinator.worker_progress().register(Job::Webhooks);
         let active = AtomicUsize::new(0);
         WebhookProgress { coordinator, active }
     }

@@ -285,7 +285,7 @@ fn cluster() -> Vec<Route> {
             "Get the client traffic of the cluster during the last hour",
         ),
         get::<Vec<WorkerReport>>("/v1/workers", "List the workers that maintain replicas and membership"),
-        get::<Vec<trellis_cluster::ListedWorker>>("/v1/workers/all", "List all background workers of the node"),
+        get::<Vec<crate::ListedWorker>>("/v1/workers/all", "List all background workers of the node"),
         get::<VersionedLossReport>(
             "/v1/lost",
             "List objects that have lost blocks, corrupt data without an intact copy, and the losses of forced layouts",

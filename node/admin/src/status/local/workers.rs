@@ -1,12 +1,26 @@
 //! The status of background workers, on this node and across the cluster.
 
-use trellis_cluster::{
-    self as cluster, ConditionReply, Job, ListedWorker, Redundancy, Worker, WorkerError, WorkerReport, WorkerState,
-};
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::{self as cluster, ConditionReply, Job, Redundancy, WorkerError, WorkerReport, WorkerState};
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
 use crate::status::{LinkState, NodeWork};
+
+/// A worker, with the jobs that are listed under it.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ListedWorker {
+    /// The report of the worker.
+    #[serde(flatten)]
+    pub report: WorkerReport,
+    /// The reports of further jobs, by their names: `handover` and `conversion` under `migration`, and `usage-scan`
+    /// under `collector`.
+    #[serde(default)]
+    pub jobs: BTreeMap<String, WorkerReport>,
+}
 
 /// The long-running work that the nodes of the layout reported.
 pub(crate) fn node_work(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeWork> {
@@ -20,31 +34,42 @@ pub(crate) fn node_work(redundancy: &Redundancy, name: impl Fn(NodeId) -> String
 /// All workers and jobs of a node, including those that have not run yet.
 pub(crate) fn all_workers(context: &AdminContext) -> Vec<ListedWorker> {
     let mut reports = workers(context);
-    reports.extend(Job::ALL.map(|(_, worker)| WorkerReport::idle(worker)));
+    let listed = Job::ALL.into_iter().filter(|job| job.parent().is_none());
+    reports.extend(listed.map(WorkerReport::idle));
     // The sort is stable, so an idle report remains only if there is no other.
     reports.sort_by_key(|report| report.worker);
     reports.dedup_by_key(|report| report.worker);
-    reports
-        .into_iter()
-        .map(|report| ListedWorker::new(context.coordinator(), report))
-        .collect()
+    reports.into_iter().map(|report| with_jobs(context, report)).collect()
+}
+
+/// Adds the jobs that are listed under a worker. Their reports carry the name of that worker.
+fn with_jobs(context: &AdminContext, report: WorkerReport) -> ListedWorker {
+    let worker = report.worker;
+    let entry = |job: Job| {
+        let report = context.coordinator().progress(job).report();
+        (job.name().to_owned(), WorkerReport { worker, ..report })
+    };
+    let children = Job::ALL.into_iter().filter(|job| job.parent() == Some(worker));
+    let jobs = children.map(entry).collect();
+    ListedWorker { report, jobs }
 }
 
 fn workers(context: &AdminContext) -> Vec<WorkerReport> {
     let coordinator = context.coordinator();
     let mut workers = cluster::worker_reports(coordinator);
+    workers.retain(|report| report.worker.parent().is_none());
     workers.push(membership_report(context));
     workers.sort_by_key(|report| report.worker);
     workers
 }
 
-/// The workers that maintain replicas and membership. Clients of version 0.1 fail on the name of any other worker.
+/// The workers that maintain replicas and membership.
 pub(crate) fn cluster_workers(context: &AdminContext) -> Vec<WorkerReport> {
     let mut workers = workers(context);
     workers.retain(|report| {
         !matches!(
             report.worker,
-            Worker::Lifecycle | Worker::UploadExpiry | Worker::Webhooks | Worker::Sharding
+            Job::Lifecycle | Job::UploadExpiry | Job::Webhooks | Job::Sharding
         )
     });
     workers
@@ -67,6 +92,6 @@ fn membership_report(context: &AdminContext) -> WorkerReport {
             what: problem,
             at_ms: context.now_ms(),
         }),
-        ..WorkerReport::idle(Worker::Membership)
+        ..WorkerReport::idle(Job::Membership)
     }
 }

@@ -29,7 +29,7 @@ use trellis_spec::local::{Fences, Ledger};
 use super::interrupted::Interrupted;
 use super::migration::{LastComplete, Migration};
 use super::runner::Runner;
-use crate::common::job::{Job, Worker};
+use crate::common::job::Job;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::differences::{Difference, compare, newest_fences};
@@ -77,7 +77,7 @@ impl Comparison {
     /// Creates the comparison of the coordinator's node. It shares the bandwidth limit of `migration`.
     pub fn new(coordinator: Arc<Coordinator>, migration: &Migration) -> Self {
         Comparison {
-            migration: migration.for_worker(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
+            migration: migration.for_worker(Job::Comparison, coordinator.replica.repairs().repaired.clone()),
             started_us: coordinator.env.clock.wall_us(),
             retained: RetainedDifferences::default(),
             coordinator,
@@ -203,11 +203,11 @@ impl Comparison {
                 at: env.clock.monotonic(),
                 layout: self.coordinator.layouts().now().newest(),
             };
-            workers.enter(env, Worker::Comparison, partition);
-            workers.set_remaining_steps(Worker::Comparison, self.repairs().due.len());
+            workers.enter(env, Job::Comparison, partition);
+            workers.set_remaining_steps(Job::Comparison, self.repairs().due.len());
             let result = self.check(partition, sync_check.at).await;
-            workers.leave(Worker::Comparison, partition);
-            workers.step(Worker::Comparison);
+            workers.leave(Job::Comparison, partition);
+            workers.step(Job::Comparison);
             match result {
                 // Data was found to be missing during the check, so another check is already scheduled.
                 Some(CheckResult::InSync { .. }) if guard.has_urgent_request() => {}

@@ -50,7 +50,7 @@ use super::handover::Handover;
 use super::interrupted::Interrupted;
 use super::runner::Runner;
 use crate::common::amount::Amount;
-use crate::common::job::Worker;
+use crate::common::job::Job;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::differences::compare_now;
@@ -83,7 +83,7 @@ pub struct Migration {
     /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
     partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
-    worker: Worker,
+    worker: Job,
 }
 
 /// The sync of one partition under one view.
@@ -107,12 +107,12 @@ impl Migration {
             checkpoints: Checkpoints::default(),
             partition_locks: Arc::default(),
             counter: Arc::default(),
-            worker: Worker::Migration,
+            worker: Job::Migration,
         }
     }
 
     /// A migration that shares this one's bandwidth limit, and reports its progress as another worker.
-    pub fn for_worker(&self, worker: Worker, counter: Arc<CopyCounter>) -> Self {
+    pub fn for_worker(&self, worker: Job, counter: Arc<CopyCounter>) -> Self {
         Migration {
             rate_limiter: self.rate_limiter.clone(),
             partition_locks: self.partition_locks.clone(),
@@ -173,7 +173,7 @@ impl Migration {
     /// Syncs the partitions that are due, and returns the number of those that failed.
     async fn sync_due(&self) -> usize {
         let due = due(&self.coordinator.layouts().now());
-        let progress = self.coordinator.progress(self.worker.into());
+        let progress = self.coordinator.progress(self.worker);
         if due.is_empty() {
             progress.set_paused(None);
             return 0;
@@ -225,7 +225,7 @@ impl Migration {
                 true
             }
             Err(interrupted) => {
-                self.coordinator.progress(self.worker.into()).failed(&interrupted);
+                self.coordinator.progress(self.worker).failed(&interrupted);
                 tracing::debug!(?partition, %interrupted, "sync interrupted; it will be retried");
                 false
             }

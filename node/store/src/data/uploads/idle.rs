@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
-use trellis_cluster::{Coordinator, Job, Permit, Removal, Runner, Swapped, Worker};
+use trellis_cluster::{Coordinator, Job, Permit, Removal, Runner, Swapped};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_locks::Mutex;
@@ -89,7 +89,7 @@ impl UploadExpiry {
     /// Scans uploads and aborts idle ones until the node stops.
     #[boxed]
     pub(crate) async fn run(self: Arc<Self>) {
-        self.coordinator.worker_progress().register(Worker::UploadExpiry);
+        self.coordinator.worker_progress().register(Job::UploadExpiry);
         let progress = self.coordinator.progress(Job::UploadExpiry);
         let mut runner = Runner::removing(&self.coordinator, Job::UploadExpiry);
         runner

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use trellis_cluster::{Coordinator, Job, Permit, Runner, Worker};
+use trellis_cluster::{Coordinator, Job, Permit, Runner};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
@@ -85,7 +85,7 @@ impl LifecycleWorker {
     /// Applies the rules of all buckets until the node stops.
     #[boxed]
     pub(crate) async fn run(self: Arc<Self>) {
-        self.coordinator.worker_progress().register(Worker::Lifecycle);
+        self.coordinator.worker_progress().register(Job::Lifecycle);
         let progress = self.coordinator.progress(Job::Lifecycle);
         let mut runner = Runner::removing(&self.coordinator, Job::Lifecycle);
         let interval = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));

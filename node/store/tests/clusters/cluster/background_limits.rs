@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trellis_cluster::bandwidth::limit::{BandwidthLimit, BandwidthLimits, LIMITS_ENTRY};
 use trellis_cluster::coordinator::background::NodeLimit;
-use trellis_cluster::{Reason, Worker, assess_redundancy};
+use trellis_cluster::{Job, Reason, assess_redundancy};
 use trellis_spec::row::Blob;
 
 use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, min_transfer_time};
@@ -160,7 +160,7 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
             .replica
             .repairs()
             .workers
-            .of(&coordinator.env, Worker::Comparison);
+            .of(&coordinator.env, Job::Comparison);
         assert_eq!(report.unwrap().last_error, None);
     });
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Limits, Worker, WorkerReport, worker_reports};
+use trellis_cluster::{Limits, Job, WorkerReport, worker_reports};
 
 use super::slow_fetches::{SECOND, distinct_body};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
@@ -44,7 +44,7 @@ impl Cluster {
 
     fn scrub_report(&self) -> WorkerReport {
         let mut reports = worker_reports(&self.nodes[0].coordinator).into_iter();
-        reports.find(|report| report.worker == Worker::Scrub).unwrap()
+        reports.find(|report| report.worker == Job::Scrub).unwrap()
     }
 
     fn has_all_blocks(&self, node: usize) -> bool {

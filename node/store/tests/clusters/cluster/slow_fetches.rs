@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, TryStreamExt};
-use trellis_cluster::{Limits, Worker};
+use trellis_cluster::{Job, Limits};
 use trellis_link::PeerId;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::{ByteStream, GetObject, ObjectStore};
@@ -267,10 +267,7 @@ fn sync_uses_all_uplinks_and_fetches_each_block_and_inline_body_once() {
         assert!(elapsed < min_transfer_time(bytes, 3) * 3 / 2, "{elapsed:?}");
         sent.assert_sent_once(bytes);
         let reports = trellis_cluster::worker_reports(&cluster.nodes[FOURTH].coordinator);
-        let migration = reports
-            .iter()
-            .find(|report| report.worker == Worker::Migration)
-            .unwrap();
+        let migration = reports.iter().find(|report| report.worker == Job::Migration).unwrap();
         assert!(migration.last_error.is_none(), "{migration:?}");
     });
 }

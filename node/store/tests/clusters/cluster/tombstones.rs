@@ -10,7 +10,7 @@ use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::coordinator::routing::place::Spread;
 use trellis_cluster::inventory::due::Priority;
 use trellis_cluster::replica::Payload;
-use trellis_cluster::{Amount, Worker, WorkerState, assess_redundancy, worker_reports};
+use trellis_cluster::{Amount, Job, WorkerState, assess_redundancy, worker_reports};
 use trellis_link::{Lane, PeerId};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
@@ -201,7 +201,7 @@ fn purge_waits_for_an_offline_replica_and_resumes_when_it_returns() {
             let workers = worker_reports(&cluster.nodes[0].coordinator);
             workers
                 .into_iter()
-                .find(|report| report.worker == Worker::TombstoneGc)
+                .find(|report| report.worker == Job::TombstoneGc)
                 .unwrap()
         };
         assert_eq!(tombstone_gc(&cluster).state, WorkerState::Paused);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::events::{Progress, WebhookConfig, open};
-use trellis_cluster::{Worker, WorkerReport, WorkerState};
+use trellis_cluster::{Job, WorkerReport, WorkerState};
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
@@ -33,7 +33,7 @@ const NOTIFICATION: &str = "<NotificationConfiguration><QueueConfiguration><Id>a
 const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>form</Prefix></Filter>\
     <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
 
-fn report(store: &ClusterStore, worker: Worker) -> WorkerReport {
+fn report(store: &ClusterStore, worker: Job) -> WorkerReport {
     let coordinator = &store.coordinator;
     coordinator.worker_progress().of(&coordinator.env, worker).unwrap()
 }
@@ -167,11 +167,11 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
         spawner.spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
         spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
         simulation.sleep(Duration::from_millis(1)).await;
-        for worker in [Worker::Lifecycle, Worker::UploadExpiry] {
+        for worker in [Job::Lifecycle, Job::UploadExpiry] {
             assert_eq!(report(store, worker), WorkerReport::idle(worker));
         }
         simulation.sleep(Duration::from_secs(4_000)).await;
-        for worker in [Worker::Lifecycle, Worker::UploadExpiry] {
+        for worker in [Job::Lifecycle, Job::UploadExpiry] {
             let report = report(store, worker);
             assert!(report.runs > 0 && report.last_error.is_none(), "{report:?}");
             assert_eq!((report.state, report.steps_done), (WorkerState::Idle, 1), "{report:?}");
@@ -186,7 +186,7 @@ fn webhook_worker_is_working_until_every_queue_is_empty() {
         let stores = three_nodes(&simulation, &network);
         let progress = WebhookProgress::new(Arc::clone(&stores[0].coordinator));
         let state = || {
-            let report = report(&stores[0], Worker::Webhooks);
+            let report = report(&stores[0], Job::Webhooks);
             (report.state, report.steps_done, report.runs)
         };
         assert_eq!(state(), (WorkerState::Idle, 0, 0));

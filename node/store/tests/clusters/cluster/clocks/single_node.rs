@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::Worker;
+use trellis_cluster::Job;
 use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
@@ -97,7 +97,7 @@ fn scrub_that_is_due_starts_within_a_minute_of_waking() {
                 .replica
                 .repairs()
                 .workers
-                .of(&node.process.env(), Worker::Scrub);
+                .of(&node.process.env(), Job::Scrub);
             assert_eq!(report.unwrap().runs, passes);
         }
     });

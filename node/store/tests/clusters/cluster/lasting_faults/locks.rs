@@ -1,7 +1,7 @@
 //! A locked version whose metadata is corrupt on node 0, while node 1 is offline.
 
 use bytes::Bytes;
-use trellis_cluster::Worker;
+use trellis_cluster::Job;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
 use trellis_s3api::error::StoreError;
@@ -80,7 +80,7 @@ fn stalled_migration_names_the_procedure_that_replicates_the_intact_copy_with_it
         cluster.elect_members(0, &[1, 3, 4]).await;
         simulation.sleep(2 * HALF_MINUTE).await;
         let coordinator = &cluster.nodes[3].coordinator;
-        let report = coordinator.worker_progress().of(&coordinator.env, Worker::Migration);
+        let report = coordinator.worker_progress().of(&coordinator.env, Job::Migration);
         let message = report.unwrap().last_error.unwrap().what;
         assert!(
             message.contains("s3://bucket/a") && message.contains("docs/operate/corrupt-files.md"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Worker, lost_objects, worker_reports};
+use trellis_cluster::{Job, lost_objects, worker_reports};
 
 use super::{NEW, SECOND, SEEK, Simulation, SlowCluster};
 
@@ -46,7 +46,7 @@ fn rebuild_of_rows_continues_after_an_outage() {
         slow.replace_failed_node().await;
         let copied_rows = || {
             let mut workers = worker_reports(&slow.cluster.nodes[NEW].coordinator).into_iter();
-            let migration = workers.find(|report| report.worker == Worker::Migration);
+            let migration = workers.find(|report| report.worker == Job::Migration);
             migration.unwrap().done.rows as usize
         };
         slow.wait_until("copying", async || copied_rows() > ROWS * 3 / 4).await;

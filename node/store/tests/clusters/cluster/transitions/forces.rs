@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{ElectError, ElectionResult, Fenced, Overruled, Worker, elect, worker_reports};
+use trellis_cluster::{ElectError, ElectionResult, Fenced, Overruled, Job, elect, worker_reports};
 use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutVersion, Partition};
@@ -160,7 +160,7 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
             .block_partition_of(&BlockName::of(&body).0);
         assert!(layouts.peer.knowledge.view(block_partition).lo < layouts.newest());
         let workers = worker_reports(&cluster.nodes[4].coordinator);
-        let mover = workers.iter().find(|report| report.worker == Worker::Migration);
+        let mover = workers.iter().find(|report| report.worker == Job::Migration);
         let message = mover.unwrap().last_error.clone().unwrap().what;
         let dead = format!(
             "{:.16} can be reached, so keep the disks",

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use trellis_cluster::{
-    AffectedRange, Imported, LossReport, RecoveryStage, Worker, WorkerState, import_block, lost_objects, report_losses,
+    AffectedRange, Imported, LossReport, RecoveryStage, Job, WorkerState, import_block, lost_objects, report_losses,
 };
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
@@ -54,7 +54,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(disaster.surviving_blocks(), surviving);
         let coordinator = disaster.store().coordinator.clone();
-        for worker in [Worker::Collector, Worker::Sharding] {
+        for worker in [Job::Collector, Job::Sharding] {
             let report = coordinator.worker_progress().of(&coordinator.env, worker);
             assert_eq!(report.unwrap().state, WorkerState::Paused);
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Limits, TombstoneGc, Worker, WorkerState};
+use trellis_cluster::{Job, Limits, TombstoneGc, WorkerState};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Setting;
@@ -124,7 +124,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         };
         disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(exist().await, [true; 3]);
-        for worker in [Worker::Lifecycle, Worker::UploadExpiry, Worker::TombstoneGc] {
+        for worker in [Job::Lifecycle, Job::UploadExpiry, Job::TombstoneGc] {
             let report = coordinator.worker_progress().of(&coordinator.env, worker);
             assert_eq!(report.unwrap().state, WorkerState::Paused, "{worker:?}");
         }
