@@ -127,6 +127,9 @@ pub enum RowsError {
     /// A write failed, the index is corrupt, or the node is shutting down. The store rejects all further requests.
     #[error("the row store is closed: {0}")]
     Closed(String),
+    /// The data is not in memory. Only code inside an [attempt](crate::cold) sees this error, and the attempt is repeated.
+    #[error("the data is not cached")]
+    NotCached,
 }
 
 /// The reason given for a store that was closed without a failure.

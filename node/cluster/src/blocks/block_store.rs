@@ -436,7 +436,7 @@ impl Inner {
             .await
         {
             // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
-            Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),
+            Err(BlocksError::Away { .. } | BlocksError::Closed { .. }) => return Ok(DeleteOutcome::Kept),
             removed => removed?,
         }
         // The mark is removed last, so that a crash leaves no file that the collector cannot find.

@@ -301,12 +301,15 @@ impl BlockDir {
         let result = self.load(name);
         match &result {
             Ok(Some(_)) => self.record_read(name),
-            Err(error @ BlocksError::Unreadable(_)) if error.fault() == Some(StorageFault::NoDescriptors) => {}
-            Err(BlocksError::Unreadable(_)) => {
+            Err(BlocksError::Unreadable {
+                fault: StorageFault::NoDescriptors,
+                ..
+            }) => {}
+            Err(BlocksError::Unreadable { .. }) => {
                 self.failed_reads.lock().insert(name);
                 self.pending_repair.lock().entry(name).or_insert(Defect::Unreadable);
             }
-            Err(BlocksError::Closed(_) | BlocksError::Full { .. }) => {
+            Err(BlocksError::Closed { .. } | BlocksError::Full { .. }) => {
                 self.pending_repair.lock().insert(name, Defect::Corrupt);
             }
             Ok(None) | Err(_) => _ = self.pending_repair.lock().remove(&name),
@@ -342,9 +345,10 @@ impl BlockDir {
 
     pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
         if self.pending_repair.lock().contains_key(&name) {
-            return Err(BlocksError::Unreadable(
-                "an earlier read of the block failed".to_owned(),
-            ));
+            return Err(BlocksError::Unreadable {
+                fault: StorageFault::DiskFailed,
+                reason: "an earlier read of the block failed".to_owned(),
+            });
         }
         if self.unsynced().contains(&name) {
             return Ok(None);

@@ -156,8 +156,13 @@ pub enum BlocksError {
         min_free_bytes: u64,
     },
     /// Nothing was stored or removed; reads continue. After an I/O error, this lasts until the disk is remounted.
-    #[error("the block store is closed for writing: {0}")]
-    Closed(String),
+    #[error("the block store is closed for writing: {reason}")]
+    Closed {
+        /// The cause to report to clients.
+        fault: StorageFault,
+        /// The details for the operator.
+        reason: String,
+    },
     /// A disk is offline, so the block was not stored, or may still be on that disk. This lasts until the disk returns
     /// or is declared lost.
     #[error("the block directory {folder} is out of use; mount its disk, and see `trellis status`")]
@@ -166,21 +171,26 @@ pub enum BlocksError {
         folder: PathBuf,
     },
     /// The operating system failed to read. Nothing was changed.
-    #[error("cannot read a block: {0}")]
-    Unreadable(String),
+    #[error("cannot read a block: {reason}")]
+    Unreadable {
+        /// The cause to report to clients.
+        fault: StorageFault,
+        /// The details for the operator.
+        reason: String,
+    },
 }
 
 impl BlocksError {
+    /// The error for a write that failed for a cause which is not temporary.
+    pub(crate) fn failed_write(reason: String) -> Self {
+        let fault = StorageFault::DiskFailed;
+        BlocksError::Closed { fault, reason }
+    }
+
     /// The cause to report to clients, if the storage is at fault.
     pub fn fault(&self) -> Option<StorageFault> {
         match self {
-            // These public variants cannot gain a field for the fault, so a temporary fault is recognised by its
-            // description at the end of `reason`.
-            BlocksError::Closed(reason) | BlocksError::Unreadable(reason) => {
-                let mut temporary = [StorageFault::ReadOnly, StorageFault::NoDescriptors].into_iter();
-                let fault_in_text = temporary.find(|fault| reason.ends_with(&fault.to_string()));
-                Some(fault_in_text.unwrap_or(StorageFault::DiskFailed))
-            }
+            BlocksError::Closed { fault, .. } | BlocksError::Unreadable { fault, .. } => Some(*fault),
             BlocksError::Away { .. } => Some(StorageFault::DiskMissing),
             BlocksError::Mismatch { .. }
             | BlocksError::Damaged { .. }

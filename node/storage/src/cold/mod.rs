@@ -150,14 +150,9 @@ pub fn has_missed() -> bool {
 /// Fails if the attempt in progress has missed.
 pub fn check() -> Result<(), RowsError> {
     match has_missed() {
-        true => Err(miss_error()),
+        true => Err(RowsError::NotCached),
         false => Ok(()),
     }
-}
-
-/// No caller of [`Attempts::run`] receives this error. The released [`RowsError`] cannot gain a variant for it.
-fn miss_error() -> RowsError {
-    RowsError::Closed("the data is not cached".to_owned())
 }
 
 /// Marks the current thread as holding a lock that requests need, so that a simulated disk can detect reads which could
@@ -247,7 +242,7 @@ pub(crate) fn run_task(task: impl FnOnce() -> Result<(), RowsError> + Send + 'st
     let failure = THREAD.with(|thread| thread.extents.borrow().as_ref()?.task_failure());
     Err(failure.unwrap_or_else(|| {
         record_miss(|extents| extents.add_task(Box::new(task)));
-        miss_error()
+        RowsError::NotCached
     }))
 }
 

@@ -134,7 +134,7 @@ impl BlockFiles {
         async move {
             result
                 .await
-                .map_err(|unfinished| BlocksError::Closed(unfinished.to_string()))?
+                .map_err(|unfinished| BlocksError::failed_write(unfinished.to_string()))?
         }
     }
 }
@@ -145,7 +145,7 @@ impl Blocks for BlockFiles {
         Box::pin(async move {
             hashed
                 .await
-                .map_err(|_| BlocksError::Closed("block hashing has stopped".to_owned()))
+                .map_err(|_| BlocksError::failed_write("block hashing has stopped".to_owned()))
         })
     }
 

@@ -132,10 +132,9 @@ impl Disks {
     pub(crate) fn check_open(&self) -> Result<(), BlocksError> {
         let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);
         let targets: Vec<Arc<BlockDir>> = targets.filter_map(Disk::dir).collect();
-        // `None` sorts first, so the result is `None` if any directory is open.
-        let closed = targets.iter().map(|target| target.closed_reason()).min().flatten();
-        match closed {
-            Some(reason) => Err(BlocksError::Closed(reason)),
+        let errors: Option<Vec<BlocksError>> = targets.iter().map(|target| target.check_open().err()).collect();
+        match errors.and_then(|errors| errors.into_iter().min_by_key(ToString::to_string)) {
+            Some(error) => Err(error),
             None if targets.is_empty() => Err(BlocksError::Away {
                 folder: self
                     .disks

@@ -158,7 +158,7 @@ impl Contents {
             self.closed = true;
         }
         if self.closed {
-            Err(BlocksError::Closed("an injected fault".into()))
+            Err(BlocksError::failed_write("an injected fault".into()))
         } else {
             Ok(())
         }

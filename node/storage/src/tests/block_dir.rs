@@ -133,11 +133,11 @@ fn failed_write_closes_directory_for_writes_but_not_reads() {
             .unwrap();
         disk.fail_after(fails_after);
         assert!(
-            matches!(dir.put(&sibling), Err(BlocksError::Closed(_))),
+            matches!(dir.put(&sibling), Err(BlocksError::Closed { .. })),
             "step {fails_after}"
         );
-        assert!(matches!(dir.put(&block(1)), Err(BlocksError::Closed(_))));
-        assert!(matches!(dir.remove(block(1).name()), Err(BlocksError::Closed(_))));
+        assert!(matches!(dir.put(&block(1)), Err(BlocksError::Closed { .. })));
+        assert!(matches!(dir.remove(block(1).name()), Err(BlocksError::Closed { .. })));
         assert_eq!(dir.get(block(1).name()).unwrap().as_ref(), Some(block(1).data()));
         let after = open_dir(&disk.after_power_cut(disk.steps(), Loss::Everything, 1), 0);
         assert!(after.has(block(1).name()).unwrap());

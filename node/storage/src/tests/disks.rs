@@ -156,7 +156,7 @@ fn listing_skips_and_reports_unreadable_directory() {
     fs::write(&leaf, "not a directory").unwrap();
     let rest = disks.list(None, usize::MAX);
     assert!(
-        matches!(rest.unread, Some(BlocksError::Unreadable(_))),
+        matches!(rest.unread, Some(BlocksError::Unreadable { .. })),
         "{:?}",
         rest.unread
     );

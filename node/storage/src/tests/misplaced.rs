@@ -249,9 +249,9 @@ fn unbound_misplaced_file_is_not_served_after_a_scrub_that_cannot_quarantine_it(
     // This caches the checksums of the wrong file.
     dir.read_within(name, 0..100).unwrap();
     home.faults.read_only.store(true, Ordering::Relaxed);
-    assert!(matches!(dir.scrub(name), Err(BlocksError::Closed(_))));
+    assert!(matches!(dir.scrub(name), Err(BlocksError::Closed { .. })));
     assert_eq!(dir.read_cached(name, 0..100), None);
-    assert!(matches!(dir.read_within(name, 0..100), Err(BlocksError::Closed(_))));
+    assert!(matches!(dir.read_within(name, 0..100), Err(BlocksError::Closed { .. })));
     assert_eq!(attribute(&home.file(&pair[0])), Some(unbound_attribute(&pair[1])));
 }
 

@@ -96,7 +96,7 @@ impl BlockStore {
 
     /// Whether the file of the copy has failed to read, and has not been written again since.
     pub(crate) async fn has_unreadable_copy(&self, name: BlockName) -> bool {
-        matches!(self.inner.blocks.has(name).await, Err(BlocksError::Unreadable(_)))
+        matches!(self.inner.blocks.has(name).await, Err(BlocksError::Unreadable { .. }))
     }
 
     /// Whether the absence of a block's copy is expected, because this node has a fragment or is a witness.

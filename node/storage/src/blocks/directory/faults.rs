@@ -63,9 +63,13 @@ impl BlockDir {
         }
     }
 
-    pub(super) fn check_open(&self) -> Result<(), BlocksError> {
-        self.closed_reason()
-            .map_or(Ok(()), |reason| Err(BlocksError::Closed(reason)))
+    /// Fails if writes are rejected.
+    pub(crate) fn check_open(&self) -> Result<(), BlocksError> {
+        match self.closed.get() {
+            Some(reason) => Err(BlocksError::failed_write(reason.clone())),
+            None if self.is_read_only.load(Ordering::Relaxed) => Err(self.temporary_error(StorageFault::ReadOnly)),
+            None => Ok(()),
+        }
     }
 
     /// Whether the directory is open, and has space for a new block. If the free space is unknown, a put reports the error.
@@ -93,7 +97,7 @@ impl BlockDir {
             if fault == StorageFault::ReadOnly {
                 self.enter_read_only();
             }
-            return BlocksError::Closed(self.describe(&fault));
+            return self.temporary_error(fault);
         }
         if is_full(&error) {
             // A file system that reports the shortage also reports its end, without another write.
@@ -112,7 +116,12 @@ impl BlockDir {
             tracing::error!(why = %reason, "the block store is closed for writing");
             reason
         });
-        BlocksError::Closed(reason.clone())
+        BlocksError::failed_write(reason.clone())
+    }
+
+    fn temporary_error(&self, fault: StorageFault) -> BlocksError {
+        let reason = self.describe(&fault);
+        BlocksError::Closed { fault, reason }
     }
 
     pub(super) fn full_error(&self) -> BlocksError {
@@ -129,6 +138,9 @@ impl BlockDir {
 
 /// The error for a failed read.
 pub(super) fn read_error(error: io::Error) -> BlocksError {
-    let fault = StorageFault::temporary(&error);
-    BlocksError::Unreadable(fault.map_or_else(|| error.to_string(), |fault| fault.to_string()))
+    let temporary = StorageFault::temporary(&error);
+    BlocksError::Unreadable {
+        fault: temporary.unwrap_or(StorageFault::DiskFailed),
+        reason: temporary.map_or_else(|| error.to_string(), |fault| fault.to_string()),
+    }
 }

@@ -185,7 +185,7 @@ impl<'a, S: Scope> Search<'a, S> {
             Err(error) if error.is_full() => Err(Interrupted::Full),
             Ok(_) => Ok(None),
             // The local disks are unavailable, so another holder's copy could not be stored either.
-            Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed(_))) => {
+            Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed { .. })) => {
                 Err(Interrupted::BlockStore(error))
             }
             Err(error) => {
