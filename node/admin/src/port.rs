@@ -16,7 +16,7 @@ use trellis_s3api::front::ChangeLog;
 use trellis_s3api::portal::{PortalCaller, PortalError, PortalHandler, PortalRequest, RequestHead};
 use trellis_s3api::session::Session;
 use trellis_s3api::store::ObjectStore;
-use trellis_store::KeySummary;
+use trellis_store::{Arrival, KeySummary};
 
 use crate::api::access::me::{Me, Profile};
 use crate::api::access::tokens::{self, TokenSummary};
@@ -111,8 +111,8 @@ impl AdminPages {
         let (method, path) = (&request.method, request.uri.path());
         if path.starts_with("/v1/") {
             let revocation = self.last_revocation();
-            let call = self.call(head, &request, audit);
-            let mut result = self.0.store().with_arrival_generation(call).await;
+            let arrival = self.0.store().remote_arrival();
+            let mut result = self.call(head, &request, arrival, audit).await;
             // The caller was checked before the revocation, but a credential in the result may count as created after it.
             if result.is_ok() && method != Method::GET && path != ROTATE_PATH && self.last_revocation() != revocation {
                 result = Err(concurrent_revocation_error());
@@ -195,6 +195,7 @@ impl AdminPages {
         &'a self,
         head: Option<RequestHead<'a>>,
         request: &'a PortalRequest,
+        arrival: Arrival,
         audit: &'a mut Option<PendingRequest>,
     ) -> Result<Bytes, AdminError> {
         let (context, method, path) = (&self.0, &request.method, request.uri.path());
@@ -234,7 +235,7 @@ impl AdminPages {
                     return Ok(to_json(&profile.with_session(session)));
                 }
                 match caller.operator {
-                    true => route(context, &Actor::of_key(&caller), method, path, &request.body).await,
+                    true => route(context, &Actor::of_key(&caller), arrival, method, path, &request.body).await,
                     false => owners::route(context, caller, method, path, &request.body).await,
                 }
             }
@@ -244,7 +245,7 @@ impl AdminPages {
                 match (method, path) {
                     (&Method::GET, ME_PATH) => Ok(to_json(&Me::of_token(context, token))),
                     _ if token.scope.covers(method, path) => {
-                        route(context, &Actor::of_token(&token), method, path, &request.body).await
+                        route(context, &Actor::of_token(&token), arrival, method, path, &request.body).await
                     }
                     _ => Err(scope_error(&token)),
                 }

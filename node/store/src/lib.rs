@@ -74,7 +74,9 @@ use workers::shards::Sharding;
 
 pub use access::keys::Provenance;
 pub use access::keys::sessions::{IssueError, TemporaryCredentials};
-pub use access::keys::{Authority, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping};
+pub use access::keys::{
+    Arrival, Authority, ImportOutcome, KeyError, KeyReport, KeyRights, KeySummary, NewKey, SecretWrapping,
+};
 pub use access::secret_rotation::{OutdatedKey, RotationError, decided_secrets};
 pub use api::entries::StoredEntry;
 pub use buckets::exposure::{ObjectGrants, PublicObjects, SharedObjects};

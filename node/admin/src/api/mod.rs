@@ -23,7 +23,7 @@ use trellis_cluster::{self as cluster, Coordinator};
 use trellis_config::membership::Hint;
 use trellis_env::boxed;
 use trellis_spec::layout::Layout;
-use trellis_store::KeyRights;
+use trellis_store::{Arrival, KeyRights};
 
 use crate::error::{AdminError, admin_error};
 use crate::layout;
@@ -70,6 +70,7 @@ pub(crate) fn response(result: Result<Bytes, AdminError>) -> Response<Bytes> {
 pub(crate) async fn route(
     context: &AdminContext,
     actor: &Actor,
+    arrival: Arrival,
     method: &Method,
     path: &str,
     body: &[u8],
@@ -155,9 +156,11 @@ pub(crate) async fn route(
         }
         (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().list_effective_key_reports().await?)),
         (Method::POST, ["v1", "keys"]) => create_key(context, actor, parse_body(body)?).await,
-        (Method::POST, ["v1", "keys", "import"]) => import(context, parse_body(body)?).await,
-        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, parse_body(body)?).await,
-        (Method::POST, ["v1", "keys", "import", "bucket"]) => import_for_bucket(context, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import"]) => import(context, arrival, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, arrival, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import", "bucket"]) => {
+            import_for_bucket(context, arrival, parse_body(body)?).await
+        }
         (Method::POST, ["v1", "keys", "import", "role"]) => reply(identity.import_role(parse_body(body)?).await),
         (Method::POST, ["v1", "keys", id, "expiry"]) => {
             let KeyExpiry { expires_ms } = parse_body(body)?;
@@ -165,7 +168,7 @@ pub(crate) async fn route(
             Ok(to_json(&context.store().set_key_expiry_time(&id, expires_ms).await?))
         }
         (Method::POST, ["v1", "keys", id, "import-secret"]) => {
-            import_secret(context, &resolve_key_id(context, id).await?, parse_body(body)?).await
+            import_secret(context, arrival, &resolve_key_id(context, id).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "keys", id, "secret"]) => renew_key(context, &resolve_key_id(context, id).await?).await,
         (Method::POST, ["v1", "keys", id, "name"]) => Ok(to_json(&key_names::rename(context, actor, id, body).await?)),

@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use trellis_env::Env;
 use trellis_env::audit::{Via, local_user};
 use trellis_s3api::portal::BODY_MAX_BYTES;
+use trellis_store::Arrival;
 
 use super::access::me::Me;
 use super::actor::Actor;
@@ -104,7 +105,7 @@ async fn respond(context: &AdminContext, uid: u32, request: Request<Incoming>) -
     let result = match (parts.method.as_str(), parts.uri.path()) {
         ("GET", ME_PATH) => Ok(to_json(&Me::of_socket())),
         ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-        (_, path) => route(context, &Actor::Socket, &parts.method, path, &body).await,
+        (_, path) => route(context, &Actor::Socket, Arrival::Local, &parts.method, path, &body).await,
     };
     let response = response(result);
     if let Some(audit) = audit {

@@ -17,7 +17,9 @@ use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::row::Blob;
-use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey, RightChange, RightsError};
+use trellis_store::{
+    Arrival, ClusterStore, ImportOutcome, KeyError, KeyRights, NewKey, Provenance, RightChange, RightsError,
+};
 
 use super::bucket_variables::{Applier, BucketVariables, report_still_public};
 use super::operator::make_operator;
@@ -141,7 +143,10 @@ impl FirstStart {
             // The key is noted for the operator role before it is imported, because an import can take effect even if
             // it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
-            let outcome = store.import_key(&unused_key_name(store).await?, key).await;
+            let name = unused_key_name(store).await?;
+            let outcome = store
+                .import_key(&name, key, KeyRights::default(), Provenance::default(), Arrival::Local)
+                .await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
                 tracing::warn!(%reason, "neither the first access key nor its buckets are created");
                 deferred.new_operator = None;
@@ -315,7 +320,7 @@ async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: 
     match (has_secret, verdict) {
         (true, _) => {}
         (false, Verdict::Changed(_)) => {
-            let result = store.import_secret(key.id.as_str(), &key.secret).await;
+            let result = store.import_secret(key.id.as_str(), &key.secret, Arrival::Local).await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &result {
                 tracing::warn!(%reason, "the new value of {SECRET_ACCESS_KEY} was ignored");
                 return Ok(());

@@ -18,6 +18,7 @@ use trellis_s3api::object::{hex, unhex};
 use trellis_spec::row::{Address, Blob, Row, RowKey};
 use trellis_spec::secret::{Membership, NodeKey, Rotation, RotationFailure, RotationStep, Secret, SecretId};
 
+use crate::access::keys::Arrival;
 use crate::access::keys::row::KeyRow;
 use crate::api::entries;
 use crate::common::support::system_table;
@@ -194,8 +195,10 @@ impl ClusterStore {
     }
 
     /// Fails if this secret cannot be imported, because a revoked node may know it.
-    pub async fn check_imported_secret(&self, key: &NewKey) -> Result<(), StoreError> {
-        let generation = self.access_keys.import_generation(key.id.as_str(), &key.secret);
+    pub async fn check_imported_secret(&self, key: &NewKey, arrival: Arrival) -> Result<(), StoreError> {
+        let generation = self
+            .access_keys
+            .import_generation(key.id.as_str(), &key.secret, arrival);
         generation.await.map(drop)
     }
 }

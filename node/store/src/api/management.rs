@@ -19,6 +19,7 @@ use trellis_spec::register::OpId;
 use trellis_spec::row::Blob;
 use trellis_spec::shard::ShardMap;
 
+use crate::access::keys::Arrival;
 use crate::api::entries;
 use crate::common::ids::bucket_id;
 use crate::common::support::require_reconciled;
@@ -275,8 +276,15 @@ impl ClusterStore {
     }
 
     /// Creates an access key with the given ID and secret, unless a key with that ID exists or was deleted.
-    pub fn import_key(&self, name: &str, new_key: &NewKey) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
-        self.access_keys.import_key(name, new_key)
+    pub fn import_key(
+        &self,
+        name: &str,
+        new_key: &NewKey,
+        rights: KeyRights,
+        provenance: Provenance,
+        arrival: Arrival,
+    ) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
+        self.access_keys.import_key(name, new_key, rights, provenance, arrival)
     }
 
     /// Whether an access key with this ID exists or was deleted.
@@ -290,8 +298,13 @@ impl ClusterStore {
     }
 
     /// Replaces the secret of an access key with the given one.
-    pub fn import_secret(&self, id: &str, secret: &Secret) -> impl Future<Output = Result<KeySummary, KeyError>> {
-        self.access_keys.import_secret(id, secret)
+    pub fn import_secret(
+        &self,
+        id: &str,
+        secret: &Secret,
+        arrival: Arrival,
+    ) -> impl Future<Output = Result<KeySummary, KeyError>> {
+        self.access_keys.import_secret(id, secret, arrival)
     }
 
     /// Lists all access keys, without the limits that children inherit from their parents.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
-use trellis_store::{ImportOutcome, KeyRights, NewKey, Provenance};
+use trellis_store::{Arrival, ImportOutcome, KeyRights, NewKey, Provenance};
 
 use crate::api::{buckets, check_key_name, to_json};
 use crate::error::{AdminError, admin_error};
@@ -96,6 +96,7 @@ pub struct ImportedSecret {
 /// or if an import would restore a secret that a revoked node may know.
 pub(crate) async fn check_import(
     context: &AdminContext,
+    arrival: Arrival,
     ImportCheck { id, secret }: ImportCheck,
 ) -> Result<Bytes, AdminError> {
     let validation = check_key_id(&id).and_then(|()| check_key_secret(&secret));
@@ -103,13 +104,13 @@ pub(crate) async fn check_import(
     let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
     if !store.is_key_id_used(&key.id).await? {
-        store.check_imported_secret(&key).await?;
+        store.check_imported_secret(&key, arrival).await?;
         return Ok(to_json(&ImportState::New));
     }
     match store.key_has_secret(&key).await? {
         Some(true) => Ok(to_json(&ImportState::SameSecret)),
         Some(false) => {
-            store.check_imported_secret(&key).await?;
+            store.check_imported_secret(&key, arrival).await?;
             Ok(to_json(&ImportState::OtherSecret))
         }
         None => {
@@ -124,27 +125,47 @@ pub(crate) async fn check_import(
 
 pub(crate) async fn import_secret(
     context: &AdminContext,
+    arrival: Arrival,
     id: &str,
     request: ImportedSecret,
 ) -> Result<Bytes, AdminError> {
     check_key_secret(&request.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     Ok(to_json(
-        &context.store().import_secret(id, &Secret(request.secret)).await?,
+        &context
+            .store()
+            .import_secret(id, &Secret(request.secret), arrival)
+            .await?,
     ))
 }
 
 /// Creates the key. Fails without a change if the ID belongs to an existing or a deleted key.
-pub(crate) async fn import(context: &AdminContext, request: NewImportedKey) -> Result<Bytes, AdminError> {
+pub(crate) async fn import(
+    context: &AdminContext,
+    arrival: Arrival,
+    request: NewImportedKey,
+) -> Result<Bytes, AdminError> {
     check(&request).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let NewImportedKey { id, secret, key } = request;
     let permissions = KeyRights {
         creates_buckets: key.creates_buckets,
         operator: key.operator,
     };
-    create(context, &key.name, (id, secret), permissions, Provenance::default()).await
+    create(
+        context,
+        arrival,
+        &key.name,
+        (id, secret),
+        permissions,
+        Provenance::default(),
+    )
+    .await
 }
 
-pub(crate) async fn import_for_bucket(context: &AdminContext, request: ImportedBucketKey) -> Result<Bytes, AdminError> {
+pub(crate) async fn import_for_bucket(
+    context: &AdminContext,
+    arrival: Arrival,
+    request: ImportedBucketKey,
+) -> Result<Bytes, AdminError> {
     let validation = check_key_id(&request.id).and_then(|()| check_key_secret(&request.secret));
     validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let bucket = buckets::find(context, &request.bucket).await?;
@@ -158,6 +179,7 @@ pub(crate) async fn import_for_bucket(context: &AdminContext, request: ImportedB
     };
     create(
         context,
+        arrival,
         &request.name,
         (request.id, request.secret),
         permissions,
@@ -168,6 +190,7 @@ pub(crate) async fn import_for_bucket(context: &AdminContext, request: ImportedB
 
 async fn create(
     context: &AdminContext,
+    arrival: Arrival,
     name: &str,
     (id, secret): (String, String),
     permissions: KeyRights,
@@ -180,7 +203,7 @@ async fn create(
     };
     let store = context.store();
     match store
-        .import_key_from(name, &credentials, permissions, provenance)
+        .import_key(name, &credentials, permissions, provenance, arrival)
         .await?
     {
         ImportOutcome::Created => Ok(to_json(&id)),

@@ -18,16 +18,24 @@ use crate::api::entries;
 /// The kind of the entries. Each is empty, and named by a digest. They are never listed.
 const RETIRED_SECRETS: &str = "retired-secret";
 
-tokio::task_local! {
-    /// The generation of the cluster secret when the running request arrived.
-    static ARRIVAL_GENERATION: u32;
+/// How a secret that is to be imported has reached this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// From the node's configuration, or through its admin socket.
+    Local,
+    /// In a request over the network. The secret counts as known since the request arrived, because a node that is
+    /// revoked meanwhile may have sent it.
+    Remote {
+        /// The generation of the cluster secret at that time.
+        generation: u32,
+    },
 }
 
 impl ClusterStore {
-    /// Runs a request, including the check of its sender. A secret that it imports counts as known since its arrival,
-    /// because a node that is revoked meanwhile may have sent it.
-    pub fn with_arrival_generation<F: Future>(&self, request: F) -> impl Future<Output = F::Output> + use<F> {
-        ARRIVAL_GENERATION.scope(self.access_keys.wrapping.keychain().generation(), request)
+    /// The arrival of a request over the network. Call this before the sender is checked.
+    pub fn remote_arrival(&self) -> Arrival {
+        let generation = self.access_keys.wrapping.keychain().generation();
+        Arrival::Remote { generation }
     }
 }
 
@@ -51,14 +59,21 @@ impl AccessKeys {
     /// The generation under which an imported secret is stored: the first one in which any key had it. Fails if a
     /// revoked node may know the secret.
     #[boxed]
-    pub(crate) async fn import_generation(&self, key_id: &str, secret: &Secret) -> Result<u32, StoreError> {
+    pub(crate) async fn import_generation(
+        &self,
+        key_id: &str,
+        secret: &Secret,
+        arrival: Arrival,
+    ) -> Result<u32, StoreError> {
         let state = self.wrapping.keychain().state();
         let history = state.history();
         if history.generation() == 0 {
             return Ok(0);
         }
-        let at_arrival = ARRIVAL_GENERATION.try_with(|generation| *generation);
-        let mut first = at_arrival.unwrap_or(u32::MAX).min(history.generation());
+        let mut first = match arrival {
+            Arrival::Local => history.generation(),
+            Arrival::Remote { generation } => generation.min(history.generation()),
+        };
         // The rows are read before the entries, because a secret is recorded before it leaves its row.
         let rows = self.key_rows().await?;
         let uses = rows.iter().filter_map(|row| self.stored_secret(row));

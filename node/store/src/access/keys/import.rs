@@ -8,30 +8,28 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Guard, Swap};
 
-use super::{AccessKeys, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
+use super::{AccessKeys, Arrival, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
 use crate::access::identity::Attachments;
 use crate::common::support::CoordinatorExt;
 use crate::{ClusterStore, write_failed};
 
 impl AccessKeys {
     /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
-    pub(crate) async fn import_key(&self, name: &str, new_key: &NewKey) -> Result<ImportOutcome, KeyError> {
-        self.import_key_from(name, new_key, KeyRights::default(), Provenance::default())
-            .await
-    }
-
     #[boxed]
-    async fn import_key_from(
+    pub(crate) async fn import_key(
         &self,
         name: &str,
         new_key: &NewKey,
         rights: KeyRights,
         provenance: Provenance,
+        arrival: Arrival,
     ) -> Result<ImportOutcome, KeyError> {
         if self.is_key_id_used(&new_key.id).await? {
             return Ok(ImportOutcome::Known);
         }
-        let generation = self.import_generation(new_key.id.as_str(), &new_key.secret).await?;
+        let generation = self
+            .import_generation(new_key.id.as_str(), &new_key.secret, arrival)
+            .await?;
         let parent = provenance.parent.clone();
         let row = self.new_row(name, (new_key, generation), rights, provenance);
         let outcome = self.write_if_absent(&new_key.id, row).await?;
@@ -105,13 +103,18 @@ impl AccessKeys {
     }
 
     /// Replaces the secret of an access key with the given one.
-    pub(crate) async fn import_secret(&self, id: &str, secret: &Secret) -> Result<KeySummary, KeyError> {
+    pub(crate) async fn import_secret(
+        &self,
+        id: &str,
+        secret: &Secret,
+        arrival: Arrival,
+    ) -> Result<KeySummary, KeyError> {
         if self.key_row(id).await?.is_some_and(|row| row.role.is_some()) {
             let message =
                 format!("{id} is a role, which has no secret to import; `trellis role revoke` ends its sessions");
             return Err(StoreError::InvalidRequest(message).into());
         }
-        let generation = self.import_generation(id, secret).await?;
+        let generation = self.import_generation(id, secret, arrival).await?;
         let wrapped = (self.wrapping).wrap_in(generation, &*self.coordinator.env.random, id, &secret.0);
         let replace = |row: &mut KeyRow| row.key.wrapped_secret = wrapped;
         self.change_key(id, replace, KeyError::Store).await
@@ -119,19 +122,6 @@ impl AccessKeys {
 }
 
 impl ClusterStore {
-    /// Like [`Self::import_key`], but the key has these permissions and this origin from the start.
-    pub async fn import_key_from(
-        &self,
-        name: &str,
-        new_key: &NewKey,
-        rights: KeyRights,
-        provenance: Provenance,
-    ) -> Result<ImportOutcome, KeyError> {
-        self.access_keys
-            .import_key_from(name, new_key, rights, provenance)
-            .await
-    }
-
     /// A keyed digest of a value that may be secret. It is the same on all nodes, and survives rotations of the cluster
     /// secret.
     pub fn secret_digest(&self, value: &str) -> String {

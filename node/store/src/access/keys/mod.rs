@@ -31,6 +31,7 @@ use crate::common::support::{CoordinatorExt, system_table};
 use crate::write_failed;
 pub use delegation::Provenance;
 pub use disabling::{Authority, KeyReport};
+pub use exposure::Arrival;
 use row::KeyRow;
 pub use wrapping::SecretWrapping;
 

@@ -230,11 +230,11 @@ fn secret_that_arrives_before_a_revocation_is_not_imported_after_it() {
             id: AccessKey("imported".to_owned()),
             secret: Secret("chosen by the revoked node".to_owned()),
         };
-        let in_flight = store.with_arrival_generation(store.import_key("imported", &key));
+        let import = |arrival| store.import_key("imported", &key, KeyRights::default(), Provenance::default(), arrival);
+        let in_flight = import(store.remote_arrival());
         store.rotate_cluster_secret(cluster.without_outsider()).await.unwrap();
         let error = in_flight.await.unwrap_err().to_string();
         assert!(error.contains("a revoked node may know"), "{error}");
-        let later = store.with_arrival_generation(store.import_key("imported", &key));
-        later.await.unwrap();
+        import(store.remote_arrival()).await.unwrap();
     });
 }
