@@ -110,7 +110,7 @@ impl Permit {
     }
 
     /// Panics unless this is a permit for `removal`.
-    pub(crate) fn assert_for(&self, removal: Removal) {
+    pub fn assert_for(&self, removal: Removal) {
         assert_eq!(
             self.0, removal,
             "a permit covers only the removal for which it was issued"

@@ -17,6 +17,8 @@ use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::conversions::SettingsHash;
 use crate::inventory::conversion::ConversionReport;
+use crate::inventory::disk_share::DiskPermit;
+use crate::permit::{Permit, Removal};
 use crate::wire::encode;
 
 /// The body of [`CallReply::NeedData`] from a replica that has no copy, but has verified its share.
@@ -52,7 +54,7 @@ pub(crate) enum ShareRequest {
     /// Persists the share for these references, and returns the hashes of all fragments.
     Cut(Vec<BlockReference>),
     /// Deletes everything but the share.
-    Trim(Vec<BlockReference>, SettingsHash),
+    Trim(Trim),
     /// Deletes the fragments of a conversion that has failed.
     Undo,
     /// Stores the copy in the body of the message, if the block is referenced.
@@ -64,6 +66,32 @@ pub(crate) enum ShareRequest {
     /// Reports that the sender has regained space or data, so that failed repairs may succeed. The block and the view are
     /// ignored.
     Improved,
+}
+
+/// The references and the settings by which the requester has chosen a block for a trim.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Trim {
+    listed: Vec<BlockReference>,
+    settings: SettingsHash,
+}
+
+impl Trim {
+    pub(crate) fn new(
+        permit: &Permit,
+        partition: Partition,
+        view: View,
+        listed: Vec<BlockReference>,
+        settings: SettingsHash,
+    ) -> Self {
+        permit.assert_for(Removal::Pieces(partition, view));
+        Trim { listed, settings }
+    }
+}
+
+/// Shows that a request to change the files of a block has passed epoch fencing. Only this module can create one, so a
+/// job cannot change them without such a request.
+pub(crate) struct AdmittedChange<'a> {
+    _disk: DiskPermit<'a>,
 }
 
 impl Replica {
@@ -104,7 +132,9 @@ impl Replica {
             admit()?;
             self.durable(Position::default()).await?;
             let timeout = Duration::from_millis(self.limits.block_deadline_ms) * CHANGE_TIMEOUTS;
-            Ok::<_, ReplicaError>(self.disk_permit_within(timeout).await)
+            Ok::<_, ReplicaError>(AdmittedChange {
+                _disk: self.disk_permit_within(timeout).await,
+            })
         };
         let result = match call.request {
             ShareRequest::FetchFile(fragment) => {
@@ -136,16 +166,19 @@ impl Replica {
                 Some(encode(&store.state(name).await?))
             }
             ShareRequest::Cut(listed) => {
-                let _permit = admit_change.await?;
+                let _admitted = admit_change.await?;
                 store.cut(name, call.view, listed).await?
             }
-            ShareRequest::Trim(listed, settings) => {
-                let _permit = admit_change.await?;
-                store.trim(name, call.view, listed, settings).await?.then(Bytes::new)
+            ShareRequest::Trim(Trim { listed, settings }) => {
+                let admitted = admit_change.await?;
+                store
+                    .trim(&admitted, name, call.view, listed, settings)
+                    .await?
+                    .then(Bytes::new)
             }
             ShareRequest::Undo => {
-                let _permit = admit_change.await?;
-                store.undo_cut(name).await?;
+                let admitted = admit_change.await?;
+                store.undo_cut(&admitted, name).await?;
                 Some(Bytes::new())
             }
             ShareRequest::Restore => {

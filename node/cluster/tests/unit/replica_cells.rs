@@ -12,7 +12,7 @@ use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
+use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows, SpaceClass};
 
 proptest! {
     #[test]
@@ -65,7 +65,8 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
                 }
             }
             disk.crash();
-            let cells = Cells::new(open(), Periods::of_age(0));
+            let rows = open();
+            let cells = Cells::new(rows.clone(), Periods::of_age(0));
             let floor = cells.floor(epoch(3)).unwrap().value.unwrap_or_default();
             assert_eq!(floor.time, purged as u64);
             for (number, key) in keys.iter().enumerate() {
@@ -77,9 +78,12 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
                 None,
                 "a new epoch has no purge watermark"
             );
-            // An epoch that contains only a purge watermark is also found and cleared.
+            // An epoch that contains only a purge watermark is also found, and its keys are listed for clearing.
             assert_eq!(cells.next_epoch(epoch(0)).unwrap(), Some(epoch(3)));
-            while cells.lock(epoch(3).partition).clear(epoch(3), 2).unwrap() > 0 {}
+            for keys in cells.remaining_keys(epoch(3), 100) {
+                let batch = keys.unwrap().into_iter().map(|key| (key, Change::Remove)).collect();
+                rows.apply(batch).unwrap();
+            }
             assert_eq!(cells.next_epoch(epoch(0)).unwrap(), None);
         }
     });

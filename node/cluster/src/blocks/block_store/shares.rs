@@ -20,6 +20,7 @@ use crate::blocks::conversions::{ConversionQueue, SettingsHash};
 use crate::common::keyspace::CellsError;
 use crate::common::reader::read;
 use crate::permit::{Permit, Removal};
+use crate::replica::shares::AdmittedChange;
 
 type Outcome<'a, T> = Boxed<'a, Result<T, BlockStoreError>>;
 
@@ -68,6 +69,7 @@ impl BlockStore {
     /// which the requester has chosen the block.
     pub(crate) fn trim(
         &self,
+        _: &AdmittedChange<'_>,
         name: BlockName,
         view: View,
         listed: Vec<BlockReference>,
@@ -96,14 +98,18 @@ impl BlockStore {
         })
     }
 
-    /// Like [`Self::undo_cut`], for the job that returns a block to a copy.
+    /// Deletes this node's fragments if its copy is intact, for the job that returns a block to a copy.
     pub(crate) fn discard_fragments(&self, permit: &Permit, name: BlockName, view: View) -> Outcome<'_, ()> {
         permit.assert_for(Removal::Pieces(self.inner.assignment(name).partition, view));
-        self.undo_cut(name)
+        self.remove_fragments(name)
     }
 
-    /// Deletes this node's fragments if its copy is intact.
-    pub(crate) fn undo_cut(&self, name: BlockName) -> Outcome<'_, ()> {
+    /// Deletes this node's fragments if its copy is intact, at the request of a conversion that has failed.
+    pub(crate) fn undo_cut(&self, _: &AdmittedChange<'_>, name: BlockName) -> Outcome<'_, ()> {
+        self.remove_fragments(name)
+    }
+
+    fn remove_fragments(&self, name: BlockName) -> Outcome<'_, ()> {
         self.locked(name, move |inner| async move {
             let stored = inner.files(name).await.pieces;
             let is_verified = stored != Pieces::COPY && inner.verify(name).await == Data::Verified;

@@ -5,5 +5,6 @@ pub(super) mod driver;
 pub(crate) mod inquiry;
 pub(crate) mod local;
 pub(crate) mod operations;
+mod removal;
 pub(crate) mod stored;
 pub(crate) mod survey;

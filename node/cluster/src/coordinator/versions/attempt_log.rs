@@ -12,6 +12,7 @@ use trellis_spec::gate::GateState;
 use trellis_spec::register::{Accepted, Fetch, OpId};
 use trellis_spec::row::{self, Address, Object, Row};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::upload::FenceOutcome;
 use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording, RecordingStep};
 use trellis_spec::version::{Version, VersionId, Window};
 
@@ -20,6 +21,7 @@ use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::conditional::Swapped;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::{Contention, Coordinator};
+use crate::permit::{Permit, Removal};
 use crate::replica::versions::convert::version_of;
 
 /// How often an append is repeated after a concurrent one.
@@ -329,8 +331,49 @@ impl Coordinator {
             .await;
     }
 
+    /// Ensures that no attempt can take effect later, whether the attempt log at `address` already lists it or could
+    /// still add it before `until_us`. Returns `None` if that cannot be decided yet.
+    pub async fn fence_attempt_log(
+        &self,
+        address: &Address,
+        object: row::VersionId,
+        until_us: u64,
+    ) -> Option<FenceOutcome> {
+        // If the log is live, the first pass removes it and the second one proves that it stays absent.
+        for _ in 0..2 {
+            let row = match self.inquire(address, object, until_us).await {
+                Finding::Dead(_) => return Some(FenceOutcome::Void),
+                Finding::Alive(row) => row,
+                Finding::Unreached => break,
+            };
+            let verdict = match row.content.live().and_then(Row::attempt_log) {
+                Some(log) => self.examine_attempts(address, log, Contention::Expected).await,
+                // After a forced layout, the inquiry also finds a version that the log does not list.
+                None => self.examine_version(address, &row).await,
+            };
+            match verdict {
+                LogVerdict::Stored(_) => return Some(FenceOutcome::Written),
+                LogVerdict::Dead(proofs) => self.remove_attempt_log(address, &row, &proofs).await,
+                LogVerdict::Undecided => break,
+            };
+        }
+        None
+    }
+
+    /// Removes a dead log for the collector. Returns whether it did.
+    pub(crate) async fn collect_attempt_log(
+        &self,
+        permit: &Permit,
+        address: &Address,
+        log_row: &Accepted<Row>,
+        proofs: &[Dead],
+    ) -> bool {
+        permit.assert_for(Removal::Rows);
+        self.remove_attempt_log(address, log_row, proofs).await
+    }
+
     /// Removes the log that was `log_row` at `address`, whose attempts are dead. Returns whether it did.
-    pub async fn remove_attempt_log(&self, address: &Address, log_row: &Accepted<Row>, proofs: &[Dead]) -> bool {
+    async fn remove_attempt_log(&self, address: &Address, log_row: &Accepted<Row>, proofs: &[Dead]) -> bool {
         let Some(removal) = AttemptLog::removal::<NodeRules>(log_row, address, proofs) else {
             return false;
         };

@@ -10,7 +10,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::garbage_record::DEPENDENTS;
 use trellis_spec::block::{Dead, DeadOwner, DropOutcome, is_dependent_due};
 use trellis_spec::layout::Partition;
-use trellis_spec::register::{Accepted, Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Fetch};
 use trellis_spec::row::{Address, BlockName, BlockReference, Row, VersionId};
 use trellis_storage::{Change, SpaceClass};
 
@@ -22,7 +22,6 @@ use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::dependents::{Dependent, PART, REFERENCE, record_key};
 use crate::common::job::Job;
 use crate::common::keyspace::{CellsError, end_of};
-use crate::coordinator::routing::place::Target;
 use crate::inventory::reclaimable::WaitReason;
 use crate::peers::trust::as_us;
 use crate::permit::Removal;
@@ -168,9 +167,14 @@ impl Collector {
             (Verdict::Dead(proofs), Stored::Row(row)) => match &subject {
                 // If the local copy of the log is stale, the removal's guard fails.
                 Subject::Log(address, _) => {
-                    let permit = self.coordinator.permit(Job::Collector, Removal::Rows);
-                    let is_removed =
-                        permit.is_some() && self.coordinator.remove_attempt_log(address, &row, proofs).await;
+                    let is_removed = match self.coordinator.permit(Job::Collector, Removal::Rows) {
+                        Some(permit) => {
+                            self.coordinator
+                                .collect_attempt_log(&permit, address, &row, proofs)
+                                .await
+                        }
+                        None => false,
+                    };
                     self.record_removal(is_removed, check);
                 }
                 Subject::Version(..) | Subject::Upload(_) => {
@@ -285,15 +289,11 @@ impl Collector {
         Ok(())
     }
 
-    /// The tombstone is unconditional, which is safe only for a row whose key no live version can use again.
     async fn delete_row(&self, address: Address, check: &mut Check) {
-        let coordinator = &self.coordinator;
-        let (target, op) = (Target::of(address), OpId(coordinator.env.random_id()));
-        let is_removed = coordinator.permit(Job::Collector, Removal::Rows).is_some()
-            && coordinator
-                .write_row(&target, op, Content::Tombstone, u64::MAX)
-                .await
-                .is_ok();
+        let is_removed = match self.coordinator.permit(Job::Collector, Removal::Rows) {
+            Some(permit) => self.coordinator.delete_dead_row(&permit, address).await,
+            None => false,
+        };
         self.record_removal(is_removed, check);
         // An upload can have thousands of parts, so the rate limit does not wait for the end of the page.
         self.throttle_removals(1).await;

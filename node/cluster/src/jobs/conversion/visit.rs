@@ -20,7 +20,7 @@ use crate::coordinator::routing::place::Place;
 use crate::coordinator::shares::Storage;
 use crate::inventory::conversion::ConversionPause;
 use crate::permit::{Permit, Removal};
-use crate::replica::shares::{CHANGE_TIMEOUTS, ShareRequest};
+use crate::replica::shares::{CHANGE_TIMEOUTS, ShareRequest, Trim};
 
 /// Visits the blocks of one partition under one view.
 pub(super) struct Visitor<'a> {
@@ -195,9 +195,14 @@ impl Visitor<'_> {
         }
         // Every owner has persisted its share before the first one deletes its copy, so any subset of the trims leaves
         // the block readable. Each owner rejects its trim if the view or its references have changed since.
-        let replies = self
-            .request_all(name, ShareRequest::Trim(listed.to_vec(), self.settings.hash))
-            .await;
+        let trim = Trim::new(
+            permit,
+            self.place.partition,
+            self.place.view,
+            listed.to_vec(),
+            self.settings.hash,
+        );
+        let replies = self.request_all(name, ShareRequest::Trim(trim)).await;
         replies.into_iter().try_for_each(|(_, reply)| reply.map(drop))
     }
 

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use trellis_env::boxed;
-use trellis_env::tags::table::{HEADS, INLINE_BODIES, ITEM_VALUES};
+use trellis_env::tags::table::{HEADS, ITEM_VALUES};
 use trellis_spec::peer::Peer;
-use trellis_storage::{Batch, Change, SpaceClass};
 
 use super::Handover;
 use super::pass::Pass;
@@ -13,7 +12,7 @@ use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, 
 use crate::jobs::interrupted::Interrupted;
 use crate::permit::{Permit, Removal, is_left};
 use crate::replica::handover::Subject;
-use crate::replica::items::tables::{split_value_key, value_key};
+use crate::replica::items::tables::split_value_key;
 
 /// The number of rows that are checked and removed together. It bounds the delay for client requests.
 const PAGE_ROWS: usize = 100;
@@ -43,7 +42,10 @@ impl Handover {
                     return Ok(());
                 }
                 cells.ready().await?;
-                self.remove(&self.permit_for(epoch)?, epoch, &removable)?;
+                cells.remove_handed_over(&self.permit_for(epoch)?, epoch, &removable)?;
+                self.coordinator
+                    .progress(Job::Handover)
+                    .add_rows(removable.len() as u64);
             }
         }
         // No request reaches an obsolete epoch, so it has gained no row since its page was checked. The fences and the
@@ -51,34 +53,9 @@ impl Handover {
         if pass.report().is_complete() {
             let permit = self.permit_for(epoch)?;
             tracing::info!(?epoch, "handed over the rows of a partition that this node has left");
-            while replica.read(|| self.clear(&permit, epoch)).await? > 0 {
+            while replica.read(|| cells.clear(&permit, epoch, PAGE_ROWS)).await? > 0 {
                 cells.ready().await?;
             }
-        }
-        Ok(())
-    }
-
-    /// Removes a page of whatever remains of an epoch, and returns the number of its keys.
-    fn clear(&self, permit: &Permit, epoch: PartitionEpoch) -> Result<usize, CellsError> {
-        permit.assert_for(Removal::Epoch(epoch));
-        self.coordinator
-            .replica
-            .cells()
-            .lock(epoch.partition)
-            .clear(epoch, PAGE_ROWS)
-    }
-
-    fn remove(&self, permit: &Permit, epoch: PartitionEpoch, subjects: &[Subject]) -> Result<(), Interrupted> {
-        permit.assert_for(Removal::Epoch(epoch));
-        let keys = subjects.iter().flat_map(|subject| match subject {
-            Subject::Row(key) => vec![physical(HEADS, epoch, key), physical(INLINE_BODIES, epoch, key)],
-            Subject::Value(key, dot) => vec![value_key(epoch, key, *dot)],
-        });
-        let batch: Batch = keys.map(|key| (key, Change::Remove)).collect();
-        if !batch.is_empty() {
-            let rows = &self.coordinator.replica.cells().rows;
-            rows.apply_within(batch, SpaceClass::Upkeep).map_err(CellsError::from)?;
-            self.coordinator.progress(Job::Handover).add_rows(subjects.len() as u64);
         }
         Ok(())
     }

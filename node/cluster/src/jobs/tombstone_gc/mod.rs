@@ -343,22 +343,28 @@ impl TombstoneGc {
         if purgeable.is_empty() {
             return Progress::Finished;
         }
-        if self.coordinator.permit(Job::TombstoneGc, Removal::Rows).is_none() {
+        let Some(permit) = self.coordinator.permit(Job::TombstoneGc, Removal::Rows) else {
             return Progress::Blocked;
-        }
+        };
         let me = self.coordinator.me();
         let snapshot = self.coordinator.layouts().now();
         let newest = snapshot.newest_layout();
         let mut others = newest.map_or_else(Vec::new, |newest| newest.replicas(place.partition));
         others.retain(|node| *node != me);
-        let purge_request = Call::Forget(purgeable);
-        let replies = self.request(place, &others, &purge_request).await;
+        let replies = self
+            .coordinator
+            .purge_tombstones(&permit, place, &others, &purgeable)
+            .await;
         // This node's tombstones go last, because they make it repeat the purge if another replica has missed it.
         let has_confirmed = |node: &NodeId| matches!(replies.get(node), Some(CallReply::Forgotten(_)));
         if !others.iter().all(has_confirmed) {
             return Progress::Blocked;
         }
-        match self.request(place, &[me], &purge_request).await.remove(&me) {
+        let mut replies = self
+            .coordinator
+            .purge_tombstones(&permit, place, &[me], &purgeable)
+            .await;
+        match replies.remove(&me) {
             Some(CallReply::Forgotten(count)) => {
                 self.counts.tombstones += u64::from(count);
                 Progress::Finished

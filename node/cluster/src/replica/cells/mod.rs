@@ -15,6 +15,7 @@
 
 pub mod counters;
 mod garbage;
+mod leaving;
 pub mod object_counts;
 pub(super) mod reserve;
 pub(super) mod substitutes;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
+use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES};
 use trellis_spec::block::usage::is_relocation;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
@@ -23,9 +23,8 @@ use super::substitutes::unmatched_row;
 use super::totals::{EpochTotals, RowSum};
 use super::{Cells, body_digest, has_separate_body, live_mut, loss_marker};
 use crate::blocks::dependents;
-use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::common::running_total::{ExclusiveGuard, ScanProgress};
-use crate::replica::items::tables::ITEM_TABLES;
 use crate::replica::rows::corrupt::Ceilings;
 use crate::replica::rows::tombstone_runs::RunCache;
 use crate::replica::shards::sizes::Sizes;
@@ -332,27 +331,12 @@ impl<'a> Writer<'a> {
         Ok(position)
     }
 
-    /// Permanently removes at most `limit` rows from each table of an epoch, including its purge watermark, and returns
-    /// their number. The epoch's digests are discarded, because they are never requested again.
-    pub fn clear(&mut self, epoch: PartitionEpoch, limit: usize) -> Result<usize, CellsError> {
+    /// Discards everything that is cached about an epoch whose rows are about to be cleared.
+    pub(super) fn discard_cached_state(&mut self, epoch: PartitionEpoch) {
         self.state.totals.remove(&epoch);
         self.state.ledgers.remove(&epoch);
         self.state.counted.remove(&epoch);
         self.state.tombstone_runs.remove(&epoch);
-        let mut removed = 0;
-        for table in ITEM_TABLES
-            .into_iter()
-            .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS])
-        {
-            let start = physical(table, epoch, &[]);
-            let keys = self.cells.rows.keys(&start, &end_of(&start), limit)?.value;
-            removed += keys.len();
-            let batch: Batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
-            if !batch.is_empty() {
-                self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
-            }
-        }
-        Ok(removed)
     }
 
     /// The digest and size that the node `me` reports for an epoch. `None` until the first scan has finished.

@@ -256,7 +256,10 @@ impl Uploads {
         }
         for row in upload.row.written_rows::<NodeRules>(&upload.target.address) {
             let outcome = match VersionedKey::of_attempt_log(&row.key, 0) {
-                Some(_) => self.fence_attempt_log(&row, version, until).await?,
+                Some(_) => {
+                    let outcome = self.coordinator.fence_attempt_log(&row, version, until).await;
+                    outcome.ok_or(StoreError::SlowDown)?
+                }
                 None => match self.coordinator.inquire(&row, version, until).await {
                     Finding::Dead(_) => FenceOutcome::Void,
                     Finding::Alive(_) => FenceOutcome::Written,

@@ -102,34 +102,4 @@ impl Uploads {
             LogVerdict::Undecided => Err(StoreError::OutcomeUnknown),
         }
     }
-
-    /// Ensures that no attempt can take effect later, whether the attempt log at `address` already lists it or could
-    /// still add it before `until_us`.
-    pub(super) async fn fence_attempt_log(
-        &self,
-        address: &Address,
-        object: row::VersionId,
-        until_us: u64,
-    ) -> Result<FenceOutcome, StoreError> {
-        let coordinator = &self.coordinator;
-        // If the log is live, the first pass removes it and the second one proves that it stays absent.
-        for _ in 0..2 {
-            let row = match coordinator.inquire(address, object, until_us).await {
-                Finding::Dead(_) => return Ok(FenceOutcome::Void),
-                Finding::Alive(row) => row,
-                Finding::Unreached => break,
-            };
-            let verdict = match row.content.live().and_then(Row::attempt_log) {
-                Some(log) => coordinator.examine_attempts(address, log, Contention::Expected).await,
-                // After a forced layout, the inquiry also finds a version that the log does not list.
-                None => coordinator.examine_version(address, &row).await,
-            };
-            match verdict {
-                LogVerdict::Stored(_) => return Ok(FenceOutcome::Written),
-                LogVerdict::Dead(proofs) => coordinator.remove_attempt_log(address, &row, &proofs).await,
-                LogVerdict::Undecided => break,
-            };
-        }
-        Err(StoreError::SlowDown)
-    }
 }
