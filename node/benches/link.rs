@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 use trellis_env::{Boxed, Env};
 use trellis_link::{
-    ClusterSecret, Identity, Lane, Mesh, MeshConfig, Message, Network, PeerId, PeerStatus, Service, Timing,
+    ClusterSecret, Identity, Keychain, Lane, Mesh, MeshConfig, Message, Network, PeerId, PeerStatus, Service, Timing,
 };
 
 /// How long each figure is measured.
@@ -103,7 +103,7 @@ async fn connected_meshes() -> Vec<Arc<Mesh>> {
             Mesh::start(MeshConfig {
                 env: Env::real(),
                 identity,
-                secret: ClusterSecret::new([1; 32]),
+                keychain: Keychain::in_memory(&ClusterSecret::new([1; 32])),
                 cluster: [2; 32],
                 listener,
                 peers: peers.clone(),

@@ -168,8 +168,8 @@ fn start(
     };
     let replica = Replica::new(env.clone(), peer, Arc::new(rows), Arc::new(blocks), limits.clone()).unwrap();
     let replica = Arc::new(replica.with_recorder(recorder));
-    let service = Arc::new(ReplicaService::new(replica.clone()));
+    let service = Arc::new(ReplicaService::new(replica.clone(), None));
     let network = network.attach(node, PeerId(member.key), service);
     let coordinator = Coordinator::new(env, limits, replica, network);
-    ClusterStore::new(Arc::new(coordinator), SecretWrapping::new(&[7; 32]))
+    ClusterStore::new(Arc::new(coordinator), SecretWrapping::new(&[7; 32]), None)
 }

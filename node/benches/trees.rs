@@ -103,7 +103,7 @@ impl Node {
             Arc::new(blocks),
             Limits::default(),
         );
-        let service = ReplicaService::new(Arc::new(replica.unwrap()));
+        let service = ReplicaService::new(Arc::new(replica.unwrap()), None);
         Node { service, layout }
     }
 

@@ -71,9 +71,7 @@ pub use health::losses::keys::{find_missing_keys, recheck_missing_keys};
 pub use health::losses::objects::{LostObject, LostObjects, LostVersion, lost_objects};
 pub use health::losses::rows::LostRow;
 pub use health::losses::unreadable::{NeededDisk, UnreadableObjects, possible_holders};
-pub use health::losses::{
-    AffectedBucket, AffectedRange, LossReport, VersionedLossReport, report_losses, report_versioned_losses,
-};
+pub use health::losses::{AffectedBucket, AffectedRange, LossReport, report_losses};
 pub use health::reason::Reason;
 pub use health::redundancy::{
     Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,

@@ -286,7 +286,7 @@ impl Identity {
         };
         let result = self
             .store()
-            .create_role_with_id(id, &request.name, rights, attachments, data.to_json())
+            .create_role(id, &request.name, rights, attachments, data.to_json())
             .await;
         self.0.roles.invalidate();
         Ok(Role::changed(result?))

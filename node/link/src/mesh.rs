@@ -25,7 +25,7 @@ use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
 use crate::{
-    ClusterSecret, Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, dialing, fanout, reversal,
+    Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, dialing, fanout, reversal,
 };
 
 /// The configuration and dependencies of a [`Mesh`].
@@ -34,8 +34,8 @@ pub struct MeshConfig {
     pub env: Env,
     /// This node's key pair.
     pub identity: Identity,
-    /// The cluster secret.
-    pub secret: ClusterSecret,
+    /// The generations of the cluster secret.
+    pub keychain: Arc<Keychain>,
     /// The hash of the initial layout, which identifies the cluster.
     pub cluster: [u8; 32],
     /// The socket for incoming peer connections.
@@ -160,16 +160,10 @@ impl Shared {
 impl Mesh {
     /// Starts listening and dialing.
     pub fn start(config: MeshConfig) -> Arc<Self> {
-        let keychain = Keychain::in_memory(&config.secret);
-        Self::start_with_keychain(config, keychain)
-    }
-
-    /// Like [`Self::start`], but uses the secrets of `keychain` instead of the configured one.
-    pub fn start_with_keychain(config: MeshConfig, keychain: Arc<Keychain>) -> Arc<Self> {
         let MeshConfig {
             env,
             identity,
-            secret: _,
+            keychain,
             cluster,
             listener,
             peers,

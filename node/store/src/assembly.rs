@@ -11,7 +11,7 @@ use std::time::Duration;
 use trellis_cluster::events::{self, EventsError, Queue, WebhookConfig};
 use trellis_cluster::health::bandwidth::watch_bandwidth;
 use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
-use trellis_cluster::peers::logs::PeerLogsLock;
+use trellis_cluster::peers::logs::PeerLogs;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
     CollectionCounts, Collector, Comparison, Conversion, Coordinator, DiskProbe, EventPeers, IncarnationState,
@@ -20,6 +20,7 @@ use trellis_cluster::{
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
+use trellis_locks::Mutex;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::peer::Peer;
@@ -43,7 +44,7 @@ pub struct NodeParts {
     /// The block store.
     pub blocks: Arc<dyn Blocks>,
     /// The log positions that the node's peers have reported.
-    pub peer_logs: Arc<PeerLogsLock>,
+    pub peer_logs: Arc<Mutex<PeerLogs>>,
     /// The configured limits and timeouts.
     pub limits: Limits,
 }
@@ -176,15 +177,14 @@ impl NodeBuilder {
     ) -> Result<(AssembledNode, T), EventsError> {
         let events = events::open(&self.env, self.rows.clone(), &self.webhooks)?;
         let replica = Arc::new(self.replica.with_events(events.clone()));
-        let (network, attachment) =
-            attach(ReplicaService::new(replica.clone()).with_keychain(wrapping.keychain().clone()));
+        let (network, attachment) = attach(ReplicaService::new(replica.clone(), Some(wrapping.keychain().clone())));
         // The task that sends status messages must not keep the row store open.
         let rows = Arc::downgrade(&self.rows);
         let commit_counter = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
         let interval = Duration::from_millis(self.limits.greet_interval_ms);
         self.trust.start_greeting(&network, Arc::new(commit_counter), interval);
         let coordinator = Arc::new(Coordinator::new(self.env, self.limits, replica, network));
-        let store = ClusterStore::with_events(coordinator.clone(), wrapping, Some(events.clone()));
+        let store = ClusterStore::new(coordinator.clone(), wrapping, Some(events.clone()));
         let node = AssembledNode {
             trust: self.trust,
             coordinator,

@@ -113,13 +113,8 @@ pub struct ClusterStore {
 }
 
 impl ClusterStore {
-    /// A store that runs its operations through `coordinator`.
-    pub fn new(coordinator: Arc<Coordinator>, wrapping: SecretWrapping) -> Self {
-        ClusterStore::with_events(coordinator, wrapping, None)
-    }
-
-    /// A store that also adds event notifications to `queue`.
-    pub fn with_events(coordinator: Arc<Coordinator>, wrapping: SecretWrapping, queue: Option<Arc<Queue>>) -> Self {
+    /// A store that runs its operations through `coordinator`, and adds event notifications to `queue`.
+    pub fn new(coordinator: Arc<Coordinator>, wrapping: SecretWrapping, queue: Option<Arc<Queue>>) -> Self {
         let wrapping = Arc::new(wrapping);
         let etags = Arc::new(EtagKeys(wrapping.clone()));
         let credentials = Arc::new(CredentialCache::new(&coordinator));

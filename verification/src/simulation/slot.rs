@@ -34,7 +34,7 @@ pub(super) struct Machine {
     /// What the node has recorded about its peers' commit logs, by which it detects a peer that was restored from an
     /// old copy.
     #[expect(clippy::disallowed_types, reason = "a node requires this type")]
-    pub(super) peer_logs: Arc<std::sync::Mutex<PeerLogs>>,
+    pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
     pub(super) secrets: SecretFiles,
 }
 
@@ -111,12 +111,12 @@ impl Process {
 impl Machine {
     /// An independent copy of everything that is durable now.
     pub(super) fn snapshot(&self) -> Self {
-        let peer_logs = self.peer_logs.lock().expect("a panic ends the run").clone();
+        let peer_logs = self.peer_logs.lock().clone();
         Machine {
             member: self.member.clone(),
             rows: self.rows.copy(),
             blocks: self.blocks.copy(),
-            peer_logs: Arc::new(peer_logs.into()),
+            peer_logs: Arc::new(Mutex::new(peer_logs)),
             secrets: self.secrets.copy(),
         }
     }

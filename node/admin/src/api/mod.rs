@@ -104,7 +104,7 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
         (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&all_workers(context))),
         (Method::GET, ["v1", "lost"]) => Ok(to_json(
-            &cluster::report_versioned_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
+            &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
         (Method::GET, ["v1", "listeners"]) => Ok(to_json(&listeners(context))),
         (Method::GET, ["v1", "endpoints"]) => Ok(to_json(&context.endpoints()?)),

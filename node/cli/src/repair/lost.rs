@@ -4,7 +4,6 @@ use clap::Args;
 use trellis_admin::{LinkState, NodeRole, NodeStatus};
 use trellis_cluster::{
     AffectedBucket, AffectedRange, LossReport, LostObject, LostVersion, NeededDisk, UnreadableObjects,
-    VersionedLossReport,
 };
 
 use crate::CliResult;
@@ -38,7 +37,7 @@ impl LostList {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: VersionedLossReport = node.get("/v1/lost").await?;
+            let report: LossReport = node.get("/v1/lost").await?;
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
             if (nodes.iter()).any(|node| node.role == NodeRole::Storage && !is_connected(node)) {
@@ -49,13 +48,12 @@ impl LostList {
     }
 }
 
-fn format_report(versioned: &VersionedLossReport, names: &Names<'_>) -> String {
-    let report = &versioned.losses;
+fn format_report(report: &LossReport, names: &Names<'_>) -> String {
     let unreadable = format_unreadable(report, names);
     let corrupt = format_corrupt(report);
     let shows_blocks = unreadable.is_none() && corrupt.is_none() || !report.blocks.objects.is_empty();
     let sections = [
-        shows_blocks.then(|| format_lost(versioned)),
+        shows_blocks.then(|| format_lost(report)),
         corrupt,
         unreadable,
         format_missing(report),
@@ -106,8 +104,8 @@ fn holders(group: &UnreadableObjects, names: &Names<'_>) -> String {
     Vec::from_iter(nodes.chain(group.disks.iter().map(disk))).join(" or ")
 }
 
-fn format_lost(report: &VersionedLossReport) -> String {
-    let lost = &report.losses.blocks;
+fn format_lost(report: &LossReport) -> String {
+    let lost = &report.blocks;
     if lost.objects.is_empty() && lost.more == 0 {
         return "no objects with lost blocks are known".to_owned();
     }
@@ -225,7 +223,7 @@ fn key_of(object: &LostObject) -> (&Option<String>, &String) {
 }
 
 /// The affected versions of an object's key. The report sorts them by bucket and key.
-fn versions_of<'a>(report: &'a VersionedLossReport, object: &LostObject) -> &'a [LostVersion] {
+fn versions_of<'a>(report: &'a LossReport, object: &LostObject) -> &'a [LostVersion] {
     let start = (report.versions).partition_point(|version| (&version.bucket, &version.key) < key_of(object));
     let end = (report.versions).partition_point(|version| (&version.bucket, &version.key) <= key_of(object));
     &report.versions[start..end]

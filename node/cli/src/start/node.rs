@@ -266,7 +266,7 @@ impl Node {
             let config = MeshConfig {
                 env: env.clone(),
                 identity: data_dir.identity.clone(),
-                secret: cluster_secret,
+                keychain,
                 cluster: cluster_id,
                 listener: peer_listener,
                 peers: membership.peers(),
@@ -274,7 +274,7 @@ impl Node {
                 host: Some(Announcer::new(invitations.clone(), membership.clone())),
                 timing: settings.timing,
             };
-            let mesh = Mesh::start_with_keychain(config, keychain);
+            let mesh = Mesh::start(config);
             (mesh.clone() as Arc<dyn Network>, mesh)
         };
         let (node, mesh) = builder.connect(wrapping, attach)?;

@@ -318,7 +318,7 @@ impl Inner {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
                     self.queue_change(reference.block, block.is_some(), class).await?;
-                    let refer = || self.references.refer_within(partition, reference, class);
+                    let refer = || self.references.refer(partition, reference, class);
                     let position = read(&*self.rows, refer).await?;
                     self.durable(position).await?;
                     StoreEvent::Done(step)

@@ -86,12 +86,7 @@ impl References {
     }
 
     /// Stores a reference, and removes the block's deletion mark.
-    pub fn refer(&self, partition: Partition, reference: &BlockReference) -> Result<Position, CellsError> {
-        self.refer_within(partition, reference, SpaceClass::New)
-    }
-
-    /// Like [`Self::refer`], in this class of space.
-    pub(super) fn refer_within(
+    pub fn refer(
         &self,
         partition: Partition,
         reference: &BlockReference,

@@ -12,7 +12,7 @@ use trellis_env::secret_file::{self, SecretFileError};
 use trellis_locks::Mutex;
 use trellis_spec::incarnation::{History, Start};
 
-use super::logs::{PeerLogsLock, locked};
+use super::logs::PeerLogs;
 
 pub const FILE: &str = "start-history";
 const EXPECTED: &str = "a list of this node's starts; delete the file, unless the node was rejected as an older copy, in \
@@ -54,15 +54,15 @@ impl StoredHistory {
 }
 
 /// Persists the history, and returns whether it is durable. Blocks the thread.
-pub fn save(logs: &PeerLogsLock) -> bool {
-    let Some(file) = locked(logs).history.file.clone() else {
+pub fn save(logs: &Mutex<PeerLogs>) -> bool {
+    let Some(file) = logs.lock().history.file.clone() else {
         return true;
     };
     let file = file.lock();
-    let history = locked(logs).history.history.clone();
+    let history = logs.lock().history.history.clone();
     match secret_file::write_public(&file, &format(&history)) {
         Ok(()) => {
-            let stored = &mut locked(logs).history;
+            let stored = &mut logs.lock().history;
             stored.is_unsaved = stored.history != history;
             true
         }
@@ -74,8 +74,8 @@ pub fn save(logs: &PeerLogsLock) -> bool {
 }
 
 /// Persists the history on another thread, if it has changed.
-pub(super) async fn save_in_background(logs: &Arc<PeerLogsLock>) {
-    let is_unsaved = locked(logs).history.is_unsaved;
+pub(super) async fn save_in_background(logs: &Arc<Mutex<PeerLogs>>) {
+    let is_unsaved = logs.lock().history.is_unsaved;
     if is_unsaved {
         let logs = logs.clone();
         // After a failure, the history stays unsaved, and is saved with the positions of the peers.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_link::PeerId;
-use trellis_locks::MutexGuard;
+use trellis_locks::Mutex;
 use trellis_spec::incarnation::{Position, updated_position};
 
 use super::history::{self, StoredHistory};
@@ -183,15 +183,15 @@ pub fn parse_line(line: &str) -> Option<(PeerId, Position)> {
 }
 
 /// Periodically persists changes, until the record is dropped.
-pub(crate) async fn persist_periodically(logs: Weak<PeerLogsLock>, env: Env, interval: Duration) {
+pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, interval: Duration) {
     while let Some(logs) = logs.upgrade() {
-        let to_save = locked(&logs).take_unsaved();
+        let to_save = logs.lock().take_unsaved();
         if let Some((file, text)) = to_save {
             let write = move || secret_file::write_public(&file, &text);
             let written = tokio::task::spawn_blocking(write).await;
             if !matches!(written, Ok(Ok(()))) {
                 tracing::warn!(?written, "cannot persist the commit positions of peers; retrying");
-                locked(&logs).changed = true;
+                logs.lock().changed = true;
             }
         }
         history::save_in_background(&logs).await;
@@ -202,8 +202,8 @@ pub(crate) async fn persist_periodically(logs: Weak<PeerLogsLock>, env: Env, int
 }
 
 /// Persists the record of a duplicate immediately, because this process will soon be stopped.
-pub(super) async fn persist_duplicate(logs: Arc<PeerLogsLock>) {
-    let to_save = locked(&logs).take_unsaved_duplicate();
+pub(super) async fn persist_duplicate(logs: Arc<Mutex<PeerLogs>>) {
+    let to_save = logs.lock().take_unsaved_duplicate();
     if let Some((file, text)) = to_save {
         let write = move || secret_file::write_public(&file, &text);
         let written = tokio::task::spawn_blocking(write).await;
@@ -214,13 +214,4 @@ pub(super) async fn persist_duplicate(logs: Arc<PeerLogsLock>) {
             );
         }
     }
-}
-
-/// The lock of the [`PeerLogs`].
-#[expect(clippy::disallowed_types, reason = "`IncarnationState` was released with this type")]
-pub type PeerLogsLock = std::sync::Mutex<PeerLogs>;
-
-/// Locks the logs, even if an earlier holder has panicked.
-pub fn locked(logs: &PeerLogsLock) -> MutexGuard<'_, PeerLogs> {
-    logs.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

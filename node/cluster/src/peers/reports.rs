@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use trellis_env::secret_file;
 use trellis_link::PeerId;
+use trellis_locks::Mutex;
 use trellis_spec::incarnation::Position;
 use trellis_spec::layout::LayoutVersion;
 
-use super::logs::{PeerLogsLock, locked, parse_line};
+use super::logs::{PeerLogs, parse_line};
 
 const FILE: &str = "reports";
 
@@ -94,14 +95,14 @@ impl StoredReports {
 }
 
 /// Persists the reports if they have changed. Only one task may call this.
-pub(super) async fn save(logs: &PeerLogsLock) {
-    let Some((file, contents)) = locked(logs).reports.start_save() else {
+pub(super) async fn save(logs: &Mutex<PeerLogs>) {
+    let Some((file, contents)) = logs.lock().reports.start_save() else {
         return;
     };
     let text = format(&contents);
     match tokio::task::spawn_blocking(move || secret_file::write_public(&file, &text)).await {
         Ok(Ok(())) => {
-            let reports = &mut locked(logs).reports;
+            let reports = &mut logs.lock().reports;
             (reports.on_disk, reports.saved) = (contents.sealed.clone(), Some(contents));
         }
         written => tracing::warn!(

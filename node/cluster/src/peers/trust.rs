@@ -29,7 +29,7 @@ use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::date::Trust;
 
 use super::clock::CheckedClock;
-use super::logs::{Greeting, PeerLogs, PeerLogsLock, locked};
+use super::logs::{Greeting, PeerLogs};
 use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
@@ -62,7 +62,7 @@ pub struct IncarnationState {
     /// The peers that must accept it.
     pub peers: Vec<PeerId>,
     /// The recorded commit positions of its peers.
-    pub peer_logs: Arc<PeerLogsLock>,
+    pub peer_logs: Arc<Mutex<PeerLogs>>,
 }
 
 /// Tracks whether the peers trust this node, and whether they confirm its clock.
@@ -70,7 +70,7 @@ pub struct PeerTrust {
     env: Env,
     /// Whether this incarnation is the last one in the history of starts.
     is_tracked: bool,
-    peer_logs: Arc<PeerLogsLock>,
+    peer_logs: Arc<Mutex<PeerLogs>>,
     clock: Arc<CheckedClock>,
     state: Mutex<TrustState>,
     /// Signals an acceptance, a rejection, or a change of the peers that must accept this node.
@@ -162,7 +162,7 @@ impl PeerTrust {
             peers,
             peer_logs,
         } = start;
-        let refusal = acceptance::recorded_refusal(&locked(&peer_logs));
+        let refusal = acceptance::recorded_refusal(&peer_logs.lock());
         if let Some(explanation) = refusal.explanation() {
             tracing::error!("{explanation}");
         }
@@ -360,7 +360,7 @@ impl PeerTrust {
     }
 
     fn peer_logs(&self) -> MutexGuard<'_, PeerLogs> {
-        locked(&self.peer_logs)
+        self.peer_logs.lock()
     }
 }
 

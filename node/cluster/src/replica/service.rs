@@ -131,15 +131,9 @@ fn reject_malformed(from: PeerId, error: &DecodeError) -> Message {
 pub struct ReplicaService(Arc<Replica>, Option<Arc<Keychain>>);
 
 impl ReplicaService {
-    /// Creates the service for a replica.
-    pub fn new(replica: Arc<Replica>) -> Self {
-        ReplicaService(replica, None)
-    }
-
-    /// Also serves the requests that rotate the cluster secret.
-    #[must_use]
-    pub fn with_keychain(self, keychain: Arc<Keychain>) -> Self {
-        ReplicaService(self.0, Some(keychain))
+    /// Creates the service for a replica. With a `keychain`, it also serves the requests that rotate the cluster secret.
+    pub fn new(replica: Arc<Replica>, keychain: Option<Arc<Keychain>>) -> Self {
+        ReplicaService(replica, keychain)
     }
 }
 

@@ -8,7 +8,7 @@ use trellis_cluster::common::running_total::ScanProgress;
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, VersionId};
-use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows};
+use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows, SpaceClass};
 use trellis_strategies::any_value;
 
 proptest! {
@@ -53,7 +53,7 @@ fn incremental_digest_matches_a_full_scan_of_the_references() {
             for _ in 0..1_500 {
                 let reference = reference(simulation.draw(60) as u8, simulation.draw(9) as u8);
                 match simulation.draw(999) {
-                    0..600 => _ = references.refer(PARTITION, &reference).unwrap(),
+                    0..600 => _ = references.refer(PARTITION, &reference, SpaceClass::New).unwrap(),
                     600..900 => _ = references.remove(PARTITION, &reference, None).unwrap(),
                     900..995 => assert_ne!(
                         references.advance_scan(PARTITION).unwrap(),
@@ -80,7 +80,9 @@ fn rescan_detects_a_lost_reference() {
         let rows = Arc::new(MemoryRows::open(&disk, env, Flush::ByHand).unwrap().0);
         let references = References::new(rows.clone());
         for block in 0..3 {
-            references.refer(PARTITION, &reference(block, 0)).unwrap();
+            references
+                .refer(PARTITION, &reference(block, 0), SpaceClass::New)
+                .unwrap();
         }
         assert_eq!(references.advance_scan(PARTITION).unwrap(), ScanProgress::Finished);
         let lost = vec![(reference_key(PARTITION, &reference(1, 0)), Change::Remove)];

@@ -1,31 +1,32 @@
 //! Tests of `peers::history`.
 
 use trellis_cluster::peers::history::{FILE, save};
-use trellis_cluster::peers::logs::{PeerLogs, PeerLogsLock, locked};
+use trellis_cluster::peers::logs::PeerLogs;
 use trellis_env::secret_file::SecretFileError;
+use trellis_locks::Mutex;
 use trellis_spec::incarnation::{History, Start};
 
 #[test]
 fn history_survives_a_failed_save_and_a_restart() {
     let temp_dir = tempfile::tempdir().unwrap();
     let (peers, obstacle) = (temp_dir.path().join("peers"), temp_dir.path().join("start-history.new"));
-    let logs = PeerLogsLock::new(PeerLogs::load(peers.clone()).unwrap());
+    let logs = Mutex::new(PeerLogs::load(peers.clone()).unwrap());
     let start = Start {
         nonce: 0xab,
         number: 2,
         opened_at: 30,
     };
     let history = History::new(vec![start], Some(41));
-    locked(&logs).history.update(|stored| {
+    logs.lock().history.update(|stored| {
         stored.clone_from(&history);
         true
     });
     std::fs::create_dir(&obstacle).unwrap();
     assert!(!save(&logs));
-    assert!(locked(&logs).history.is_unsaved);
+    assert!(logs.lock().history.is_unsaved);
     std::fs::remove_dir(&obstacle).unwrap();
     assert!(save(&logs));
-    assert!(!locked(&logs).history.is_unsaved);
+    assert!(!logs.lock().history.is_unsaved);
     assert_eq!(PeerLogs::load(peers).unwrap().history.get(), &history);
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use trellis_cluster::peers::logs::PeerLogsLock;
 use trellis_cluster::peers::refusal::Refusal;
 use trellis_cluster::{IncarnationState, Limits, PeerLogs, PeerTrust};
 use trellis_env::simulation::Simulation;
 use trellis_link::PeerId;
+use trellis_locks::Mutex;
 
 const PEERS: [PeerId; 2] = [PeerId([1; 32]), PeerId([2; 32])];
 
@@ -48,7 +48,7 @@ fn rejection_without_acceptance_indicates_a_stale_copy_unless_the_position_advan
 fn duplicated_node_stays_rejected_after_a_restart() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
-        let peer_logs = Arc::new(PeerLogsLock::new(PeerLogs::default()));
+        let peer_logs = Arc::new(Mutex::new(PeerLogs::default()));
         let start_node = |opened_at| {
             let (peers, peer_logs) = (PEERS.to_vec(), peer_logs.clone());
             let state = IncarnationState {

@@ -14,7 +14,7 @@ fn start(node: &Node, listener: TcpListener, peer: &Node) -> (Arc<Mesh>, Arc<Key
     let config = MeshConfig {
         env: Env::real(),
         identity: node.identity.clone(),
-        secret: node.secret.clone(),
+        keychain: Arc::clone(&keychain),
         cluster: node.cluster,
         listener,
         peers: vec![(peer.id(), vec![peer.address.clone()])],
@@ -22,7 +22,7 @@ fn start(node: &Node, listener: TcpListener, peer: &Node) -> (Arc<Mesh>, Arc<Key
         host: None,
         timing: node.timing,
     };
-    (Mesh::start_with_keychain(config, Arc::clone(&keychain)), keychain)
+    (Mesh::start(config), keychain)
 }
 
 fn rotated(keychain: &Keychain, members: &[&Node], revoked: &[&Node]) -> History {

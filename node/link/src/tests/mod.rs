@@ -20,8 +20,8 @@ use tokio::net::TcpListener;
 use trellis_env::{Boxed, Env};
 
 use super::{
-    ClusterSecret, HandshakeError, Identity, Lane, LaneState, LinkError, Mesh, MeshConfig, Message, Network, PeerId,
-    PeerStatus, Service, Timing,
+    ClusterSecret, HandshakeError, Identity, Keychain, Lane, LaneState, LinkError, Mesh, MeshConfig, Message, Network,
+    PeerId, PeerStatus, Service, Timing,
 };
 
 /// A test that takes this long is considered to hang.
@@ -102,7 +102,7 @@ impl Node {
         Mesh::start(MeshConfig {
             env: Env::real(),
             identity: self.identity.clone(),
-            secret: self.secret.clone(),
+            keychain: Keychain::in_memory(&self.secret),
             cluster: self.cluster,
             listener,
             peers: peers.into_iter().map(|(id, address)| (id, vec![address])).collect(),

@@ -257,12 +257,11 @@ impl ClusterStore {
 impl ClusterStore {
     /// Creates an access key, with or without the permission to create buckets.
     pub fn create_key(&self, name: &str, creates_buckets: bool) -> impl Future<Output = Result<NewKey, KeyError>> {
-        self.access_keys.create_key(name, creates_buckets)
-    }
-
-    /// Creates an access key with these permissions.
-    pub fn create_key_with(&self, name: &str, rights: KeyRights) -> impl Future<Output = Result<NewKey, KeyError>> {
-        self.access_keys.create_key_with(name, rights)
+        let rights = KeyRights {
+            creates_buckets,
+            operator: false,
+        };
+        self.create_key_from(name, rights, Provenance::default())
     }
 
     /// Creates an access key and records who created it.
@@ -272,7 +271,7 @@ impl ClusterStore {
         rights: KeyRights,
         provenance: Provenance,
     ) -> impl Future<Output = Result<NewKey, KeyError>> {
-        self.access_keys.create_key_from(name, rights, provenance)
+        self.access_keys.create_key(name, rights, provenance)
     }
 
     /// Creates an access key with the given ID and secret, unless a key with that ID exists or was deleted.

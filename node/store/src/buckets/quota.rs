@@ -325,9 +325,7 @@ impl Quotas {
     ) -> Result<Effect, StoreError> {
         let ids = [bucket_id(bucket)];
         let with_items = self.buckets.marked_among(&ids);
-        let usage = self
-            .coordinator
-            .usage_now_with_items(&ids, BucketIndex::SHARDS, &with_items);
+        let usage = self.coordinator.usage_now(&ids, BucketIndex::SHARDS, &with_items);
         let (usage, found) = tokio::join!(usage, self.coordinator.read_row(target, Fetch::Head));
         let found = found.map_err(read_failed)?;
         // While versioning is enabled, a new version replaces nothing.

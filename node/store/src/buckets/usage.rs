@@ -17,10 +17,7 @@ impl Buckets {
     pub async fn usage(&self, buckets: &[BucketInfo]) -> BTreeMap<BucketId, Usage> {
         let ids: Vec<_> = buckets.iter().map(bucket_id).collect();
         let with_items = self.marked_among(&ids);
-        let usage = self
-            .coordinator
-            .usage_with_items(&ids, BucketIndex::SHARDS, &with_items)
-            .await;
+        let usage = self.coordinator.usage(&ids, BucketIndex::SHARDS, &with_items).await;
         usage.into_iter().map(|(id, usage)| (BucketId(id.0), usage)).collect()
     }
 

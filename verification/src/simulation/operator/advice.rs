@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_admin::{Diagnosis, NextStep};
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{Reason, VersionedLossReport, handover_of, import_block, report_versioned_losses};
+use trellis_cluster::{Reason, LossReport, handover_of, import_block, report_losses};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
@@ -119,7 +119,6 @@ impl Operator<'_> {
         for row in self
             .losses()
             .await?
-            .losses
             .corrupt
             .iter()
             .filter(|row| row.is_confirmed)
@@ -200,9 +199,9 @@ impl Operator<'_> {
         self.diagnoses().await.into_iter().filter_map(step).collect()
     }
 
-    async fn losses(self) -> Option<VersionedLossReport> {
+    async fn losses(self) -> Option<LossReport> {
         let (node, coordinator) = self.world.cluster.coordinator(self.console().0)?;
-        let report = node.run(async move { report_versioned_losses(&coordinator, LISTED_MAX).await });
+        let report = node.run(async move { report_losses(&coordinator, LISTED_MAX).await });
         report.await.ok()
     }
 

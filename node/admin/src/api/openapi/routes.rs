@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value};
 use trellis_cluster::bandwidth::limit::BandwidthLimits;
 use trellis_cluster::events::{DroppedEvents, QueuedEvent, WebhookQueue};
-use trellis_cluster::{VersionedLossReport, WorkerReport};
+use trellis_cluster::{LossReport, WorkerReport};
 use trellis_identity::{
     ImportedRole, NewProvider, NewRole, ProviderChange, ProviderReport, Role, RoleChange, SignInChoice,
     SignInParameters, SignInRequest, SignInSession, TokenTest, TokenTestReport,
@@ -286,7 +286,7 @@ fn cluster() -> Vec<Route> {
         ),
         get::<Vec<WorkerReport>>("/v1/workers", "List the workers that maintain replicas and membership"),
         get::<Vec<crate::ListedWorker>>("/v1/workers/all", "List all background workers of the node"),
-        get::<VersionedLossReport>(
+        get::<LossReport>(
             "/v1/lost",
             "List objects that have lost blocks, corrupt data without an intact copy, and the losses of forced layouts",
         ),

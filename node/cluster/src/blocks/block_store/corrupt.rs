@@ -18,9 +18,7 @@ impl BlockStore {
         let _lock = self.inner.lock(reference.block).await;
         let references = &self.inner.references;
         let restore = || match references.is_corrupt(partition, reference) {
-            true => references
-                .refer_within(partition, reference, SpaceClass::Upkeep)
-                .map(drop),
+            true => references.refer(partition, reference, SpaceClass::Upkeep).map(drop),
             false => Ok(()),
         };
         read(&*self.inner.rows, restore).await

@@ -78,7 +78,7 @@ impl ItemClient<'_> {
         }
         let (mut range, mut total) = (ItemRange::new(prefix.clone(), &KeyRange::default()), Counts::default());
         loop {
-            let page = self.read_page(&range, usize::MAX).await?;
+            let page = self.read_page(&range, usize::MAX, true).await?;
             for counts in page.entries.iter().map(|(_, siblings)| siblings.counts()) {
                 total.entries += counts.entries;
                 total.conflicts += counts.conflicts;

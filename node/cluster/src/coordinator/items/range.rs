@@ -71,13 +71,9 @@ impl ChangeCursor {
 }
 
 impl ItemClient<'_> {
-    /// Reads the first page of a range, with at most `limit` items.
-    pub async fn read_page(&self, range: &ItemRange, limit: usize) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
-        self.read_page_with(range, limit, true).await
-    }
-
-    /// Like [`Self::read_page`]. Unless the caller `needs_deleted` items, the page can omit them.
-    pub async fn read_page_with(
+    /// Reads the first page of a range, with at most `limit` items. Unless the caller `needs_deleted` items, the page can
+    /// omit them.
+    pub async fn read_page(
         &self,
         range: &ItemRange,
         limit: usize,

@@ -12,7 +12,7 @@ use crate::coordinator::Coordinator;
 use crate::replica::cells::object_counts::ObjectCounts;
 
 impl Coordinator {
-    /// Like [`Self::usage_with_items`], and also divides the objects of each bucket by kind. The counts are `None` while
+    /// Like [`Self::usage`], and also divides the objects of each bucket by kind. The counts are `None` while
     /// the replicas are counting their rows after a start, or store a moving range twice.
     #[boxed]
     pub async fn usage_with_counts(

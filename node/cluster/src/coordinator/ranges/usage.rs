@@ -130,14 +130,10 @@ impl PartitionQuery {
 }
 
 impl Coordinator {
-    /// The usage of buckets whose indexes have `shards` shards. A bucket is omitted if no replica can report it.
-    pub async fn usage(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
-        self.usage_with_items(buckets, shards, &BTreeSet::new()).await
-    }
-
-    /// Like [`Self::usage`], including the K2V items of the buckets in `with_items`.
+    /// The usage of buckets whose indexes have `shards` shards, including the K2V items of those in `with_items`. A bucket
+    /// is omitted if no replica can report it.
     #[boxed]
-    pub async fn usage_with_items(
+    pub async fn usage(
         &self,
         buckets: &[BucketId],
         shards: u16,
@@ -177,13 +173,8 @@ impl Coordinator {
     }
 
     /// Like [`Self::usage`], but returns after one round even if no majority agrees.
-    pub async fn usage_now(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
-        self.usage_now_with_items(buckets, shards, &BTreeSet::new()).await
-    }
-
-    /// Like [`Self::usage_now`], including the K2V items of the buckets in `with_items`.
     #[boxed]
-    pub async fn usage_now_with_items(
+    pub async fn usage_now(
         &self,
         buckets: &[BucketId],
         shards: u16,

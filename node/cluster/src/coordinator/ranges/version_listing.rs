@@ -151,16 +151,6 @@ impl Coordinator {
         &self,
         range: &KeyRange,
         below: Option<Stamp>,
-    ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
-        self.list_versions_with(range, below, OnCorruption::Fail).await
-    }
-
-    /// Like [`Self::list_versions`], with a choice for corrupt keys.
-    #[boxed]
-    pub async fn list_versions_with(
-        &self,
-        range: &KeyRange,
-        below: Option<Stamp>,
         on_corruption: OnCorruption,
     ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
         let call = Call::ListVersions {

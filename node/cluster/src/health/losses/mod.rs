@@ -42,7 +42,7 @@ const CONCURRENT_CHECKS: usize = 64;
 /// The time for the missing keys, in addition to what the objects with lost blocks leave of [`REPORT_TIME`].
 const KEYS_TIME: Duration = Duration::from_secs(10);
 
-/// The known losses of the cluster.
+/// The known losses of the cluster, with the versions that they affect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LossReport {
@@ -72,14 +72,6 @@ pub struct LossReport {
     /// Whether more records are corrupt than `corrupt` lists.
     #[serde(default)]
     pub corrupt_is_truncated: bool,
-}
-
-/// The known losses of the cluster, with the versions that they affect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LossReport"))]
-pub struct VersionedLossReport {
-    #[serde(flatten)]
-    pub losses: LossReport,
     /// The affected versions of those `objects` whose keys have versions. The other versions of these keys are not known to
     /// be lost. Sorted by bucket and key.
     #[serde(default)]
@@ -155,12 +147,6 @@ impl Calls {
 /// Builds the report. It examines at most `max` objects with lost blocks.
 #[boxed]
 pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
-    report_versioned_losses(coordinator, max).await.losses
-}
-
-/// Like [`report_losses`], and also lists the affected versions.
-#[boxed]
-pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> VersionedLossReport {
     let is_incomplete =
         coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some();
     let deadline = coordinator.env.clock.monotonic() + REPORT_TIME;
@@ -174,14 +160,14 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
     let corrupt = describe_rows(&rows, &names_of(coordinator, buckets).await);
     let corrupt_is_truncated = rows.len() > LOST_ROWS_MAX;
     if coordinator.recovery.now().forced == LayoutVersion::default() {
-        let losses = LossReport {
+        return LossReport {
+            versions,
             blocks,
             unreadable,
             corrupt,
             corrupt_is_truncated,
             ..LossReport::default()
         };
-        return VersionedLossReport { losses, versions };
     }
     let (damage, keys) = (coordinator.recovery.losses().damage(), recorded_keys(coordinator).await);
     let buckets = damage.iter().map(|damage| damage.bucket);
@@ -209,7 +195,7 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
     let missing_is_truncated = has_more_keys || checks.next().is_some();
     let mut missing: Vec<MissingObject> = checked.into_iter().flatten().collect();
     missing.sort();
-    let losses = LossReport {
+    LossReport {
         blocks,
         unreadable,
         missing,
@@ -219,8 +205,8 @@ pub async fn report_versioned_losses(coordinator: &Coordinator, max: usize) -> V
         is_incomplete,
         corrupt,
         corrupt_is_truncated,
-    };
-    VersionedLossReport { losses, versions }
+        versions,
+    }
 }
 
 /// The keys that the reachable members have recorded. There are more than [`KEYS_MAX`] if any were omitted.

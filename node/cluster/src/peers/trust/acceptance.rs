@@ -19,7 +19,7 @@ use super::rotation::Report;
 use super::{IncarnationState, PeerTrust, REPLY_TIMEOUT};
 use crate::common::limits::Limits;
 use crate::peers::history;
-use crate::peers::logs::{PeerLogs, locked, persist_duplicate};
+use crate::peers::logs::{PeerLogs, persist_duplicate};
 use crate::peers::refusal::{Cause, Refusal};
 use crate::wire::{decode, head_only, tagged};
 
@@ -62,7 +62,7 @@ impl PeerTrust {
             number: start_counter,
             opened_at: initial_state.opened_at,
         };
-        locked(&initial_state.peer_logs).history.update(|history| {
+        initial_state.peer_logs.lock().history.update(|history| {
             history.record_start::<NodeRules>(start);
             true
         });

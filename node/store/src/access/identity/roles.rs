@@ -38,25 +38,10 @@ impl Role {
 }
 
 impl ClusterStore {
-    /// Creates a role without policies.
-    pub async fn create_role(&self, name: &str, rights: KeyRights, data: Value) -> Result<Role, IdentityError> {
-        self.create_role_with(name, rights, Attachments::default(), data).await
-    }
-
-    /// Creates a role with its policies, in one write. No other role may have its name.
-    pub async fn create_role_with(
-        &self,
-        name: &str,
-        rights: KeyRights,
-        attachments: Attachments,
-        data: Value,
-    ) -> Result<Role, IdentityError> {
-        self.create_role_with_id(None, name, rights, attachments, data).await
-    }
-
-    /// Like [`Self::create_role_with`]. The role gets `id` if that is given, which must never have been used.
+    /// Creates a role with its policies, in one write. No other role may have its name. The role gets `id` if that is
+    /// given, which must never have been used.
     #[boxed]
-    pub async fn create_role_with_id(
+    pub async fn create_role(
         &self,
         id: Option<AccessKey>,
         name: &str,

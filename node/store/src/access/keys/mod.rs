@@ -175,26 +175,8 @@ pub(crate) struct AccessKeys {
 }
 
 impl AccessKeys {
-    /// Creates an access key without operator access.
-    pub(crate) async fn create_key(&self, name: &str, creates_buckets: bool) -> Result<NewKey, KeyError> {
-        let operator = false;
-        self.create_key_with(
-            name,
-            KeyRights {
-                creates_buckets,
-                operator,
-            },
-        )
-        .await
-    }
-
-    /// Creates an access key with these permissions.
-    pub(crate) async fn create_key_with(&self, name: &str, rights: KeyRights) -> Result<NewKey, KeyError> {
-        self.create_key_from(name, rights, Provenance::default()).await
-    }
-
     /// Creates an access key and records who created it.
-    pub(crate) async fn create_key_from(
+    pub(crate) async fn create_key(
         &self,
         name: &str,
         rights: KeyRights,

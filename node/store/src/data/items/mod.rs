@@ -201,11 +201,7 @@ impl Items {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
             page = self
-                .check_read(
-                    bucket,
-                    &client,
-                    client.read_page_with(&range, limit, needs_deleted).await,
-                )
+                .check_read(bucket, &client, client.read_page(&range, limit, needs_deleted).await)
                 .await?;
         }
         Ok(page_of(page, &range, item_of))

@@ -85,7 +85,7 @@ impl Versions {
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
         let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
         let page = loop {
-            let page = self.coordinator.list_versions_with(&range, below, on_corruption).await;
+            let page = self.coordinator.list_versions(&range, below, on_corruption).await;
             let page = page.map_err(read_failed)?;
             self.buckets.check_gate(bucket, page.gate).await?;
             let history = page.keys.first().filter(|(key, _)| *key == range.from);

@@ -65,7 +65,7 @@ async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
 impl Cluster {
     fn start_deleting_workers(&self, node_index: usize) {
         let node = &self.nodes[node_index];
-        let store = ClusterStore::new(node.coordinator.clone(), SecretWrapping::new(&[7; 32]));
+        let store = ClusterStore::new(node.coordinator.clone(), SecretWrapping::new(&[7; 32]), None);
         let store = store.with_lifecycle_day(DAY.as_secs() * 1000);
         let spawner = node.process.env().spawner;
         spawner.spawn("collector", Box::pin(Collector::new(node.coordinator.clone()).run()));

@@ -31,7 +31,7 @@ impl Cluster {
         let rows = node.coordinator.replica.cells().rows.clone();
         let queue = open(&node.process.env(), rows, &[webhook]).unwrap();
         let wrapping = SecretWrapping::new(&[7; 32]);
-        let store = ClusterStore::with_events(node.coordinator.clone(), wrapping, Some(queue.clone()));
+        let store = ClusterStore::new(node.coordinator.clone(), wrapping, Some(queue.clone()));
         (store, queue)
     }
 }

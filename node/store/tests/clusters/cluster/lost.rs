@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trellis_admin::{NextStep, Verdict, simulated_status};
 use trellis_cluster::{
     Imported, LostBlocks, LostObject, LostObjects, compare_now, import_block, lost_objects, recheck_blocks,
-    report_losses, report_versioned_losses,
+    report_losses,
 };
 use trellis_s3api::body::Body;
 use trellis_s3api::object::Metadata;
@@ -338,7 +338,7 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         assert_eq!(lost().await, ["film", "legacy", "noncurrent"]);
         let scan = VersionScan::new(String::new(), VersionBound::Key(Bound::Unbounded), 10);
         let entries = store.scan_versions(bucket, scan).await.unwrap().entries;
-        let versions = report_versioned_losses(&cluster.nodes[1].coordinator, 9).await.versions;
+        let versions = report_losses(&cluster.nodes[1].coordinator, 9).await.versions;
         let states = Vec::from_iter(
             versions
                 .iter()

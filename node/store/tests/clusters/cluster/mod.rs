@@ -56,12 +56,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::peers::logs::PeerLogsLock;
+use trellis_cluster::peers::logs::PeerLogs;
 use trellis_cluster::{Coordinator, Limits, PeerTrust, ReplicaService, decode};
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_link::{Message, Network, PeerId, Service};
+use trellis_locks::Mutex;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
@@ -105,7 +106,7 @@ struct World {
 #[derive(Clone, Default)]
 struct DurableState {
     /// How far each peer's commit log was last seen to extend, which reveals a peer that was restored from a copy.
-    peer_logs: Arc<PeerLogsLock>,
+    peer_logs: Arc<Mutex<PeerLogs>>,
     rows: MemoryDisk,
     blocks: MemoryBlockDisk,
 }

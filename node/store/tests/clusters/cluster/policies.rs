@@ -199,7 +199,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
         let create = |node: usize| {
             cluster.nodes[node]
                 .store
-                .create_role("ci", KeyRights::default(), json!({}))
+                .create_role(None, "ci", KeyRights::default(), Default::default(), json!({}))
         };
         let (first, second) = tokio::join!(create(0), create(1));
         let created = usize::from(first.is_ok()) + usize::from(second.is_ok());

@@ -82,7 +82,9 @@ async fn verify(store: &ClusterStore, credentials: &TemporaryCredentials) -> Res
 impl Sessions {
     async fn create(store: &ClusterStore, role_name: &str) -> Sessions {
         let key = store.create_key("app", true).await.unwrap();
-        let role = store.create_role(role_name, KeyRights::default(), json!({})).await;
+        let role = store
+            .create_role(None, role_name, KeyRights::default(), Default::default(), json!({}))
+            .await;
         let role = AccessKey(role.unwrap().key.id);
         set_provider(store, Some("first")).await;
         let assumed = Session::new(role.clone(), "job".to_owned(), store.calling_key(&key.id, &key.secret));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_cluster::peers::logs::locked;
+use trellis_locks::Mutex;
 use trellis_link::PeerId;
 
 use super::{Cluster, DurableState, SETTLE_TIME, Simulation, start_node};
@@ -27,7 +27,7 @@ impl Cluster {
         cluster.nodes[ABSENT].process.crash();
         let durable = &cluster.nodes[RESTORED].durable;
         let snapshot = DurableState {
-            peer_logs: Arc::new(locked(&durable.peer_logs).clone().into()),
+            peer_logs: Arc::new(Mutex::new(durable.peer_logs.lock().clone())),
             rows: durable.rows.copy(),
             blocks: durable.blocks.clone(),
         };

@@ -93,7 +93,7 @@ pub(super) fn start_node_with(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
     let coordinator = Arc::new(Coordinator::new(env, limits, replica, Arc::new(NoPeers)));
     NodeRun {
-        store: ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32])),
+        store: ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32]), None),
         collector: Collector::new(coordinator),
     }
 }

@@ -326,7 +326,7 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
             cluster.blocks[1].lose(name);
         }
         let serve = |node: usize, alters: bool| {
-            let service = ReplicaService::new(cluster.stores[node].coordinator.replica.clone());
+            let service = ReplicaService::new(cluster.stores[node].coordinator.replica.clone(), None);
             let service: Arc<dyn Service> = match alters {
                 true => Arc::new(AlteringService(service)),
                 false => Arc::new(service),

@@ -47,7 +47,7 @@ fn each_change_to_an_object_has_its_event_type() {
         // No sender runs, so the events stay queued.
         let webhook = WebhookConfig::parse("audit=http://127.0.0.1:1/").unwrap();
         let queue = open(&coordinator.env, coordinator.replica.cells().rows.clone(), &[webhook]).unwrap();
-        let store = ClusterStore::with_events(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
+        let store = ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
         let store = store.with_lifecycle_day(DAY_MS);
         let (origin, name) = (origin(), BucketName::parse("bucket").unwrap());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();

@@ -335,7 +335,7 @@ fn each_lifecycle_action_has_its_event_type() {
         // No sender runs, so the events stay queued.
         let webhook = WebhookConfig::parse("audit=http://127.0.0.1:1/").unwrap();
         let queue = open(&coordinator.env, coordinator.replica.cells().rows.clone(), &[webhook]).unwrap();
-        let store = ClusterStore::with_events(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
+        let store = ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
         let notification = "<NotificationConfiguration><QueueConfiguration><Id>all</Id>\
             <Queue>arn:trellis:sqs::audit:webhook</Queue><Event>s3:LifecycleExpiration:*</Event>\
             <Event>s3:LifecycleTransition</Event></QueueConfiguration></NotificationConfiguration>";

@@ -73,11 +73,12 @@ fn start(
     };
     let blocks = Arc::new(MemoryBlocks::open(blocks, env.clone(), Duration::from_millis(2)));
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
-    let service = Arc::new(ReplicaService::new(replica.clone()));
+    let service = Arc::new(ReplicaService::new(replica.clone(), None));
     let network = network.attach(node, PeerId(member.key), service);
     ClusterStore::new(
         Arc::new(Coordinator::new(env, limits.clone(), replica, network)),
         SecretWrapping::new(&[7; 32]),
+        None,
     )
 }
 

@@ -166,7 +166,7 @@ fn usage_counts_versions_and_delete_markers_but_not_the_current_row() {
         cluster.delete("a").await.unwrap();
         let usage = async || {
             let id = trellis_store::common::ids::bucket_id(&cluster.bucket);
-            let usage = cluster.stores[2].coordinator.usage(&[id], 1).await[&id];
+            let usage = cluster.stores[2].coordinator.usage(&[id], 1, &Default::default()).await[&id];
             (usage.objects, usage.bytes)
         };
         assert_eq!(usage().await, (4, 7));
