@@ -62,7 +62,6 @@ use data::items::Items;
 use data::object::Objects;
 use data::object::envelope::Envelopes;
 use data::uploads::Uploads;
-use data::uploads::idle::UploadExpiry;
 use data::versions::Versions;
 use encryption::etags::EtagKeys;
 use encryption::keyring::EncryptionKeys;
@@ -71,6 +70,7 @@ use workers::healing::Healer;
 use workers::lifecycle::{LifecycleCounters, LifecycleWorker};
 use workers::recovery::Reconciler;
 use workers::shards::Sharding;
+use workers::upload_expiry::UploadExpiry;
 
 pub use access::keys::Provenance;
 pub use access::keys::sessions::{IssueError, TemporaryCredentials};
@@ -85,7 +85,6 @@ pub use data::restore::{
     AmbiguousVersion, RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals,
     restore_timestamp,
 };
-pub use data::uploads::idle::UnfinishedUploads;
 pub use data::versions::locked::LockedVersion;
 pub use encryption::keyring::{SecretError, SecretSummary};
 pub use encryption::secret_evidence::SecretEvidence;
@@ -93,6 +92,7 @@ pub use events::webhooks::WebhookProgress;
 pub use workers::shards::ShardError;
 pub use workers::shards::report::{BucketMove, MoveStage, ShardMove};
 pub use workers::shards::report::{ShardReport, ShardSummary};
+pub use workers::upload_expiry::UnfinishedUploads;
 
 /// The object store of one node.
 #[derive(Clone)]

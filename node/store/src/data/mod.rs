@@ -2,6 +2,7 @@
 
 pub mod body;
 pub(crate) mod commit;
+mod expiry;
 pub(crate) mod items;
 pub(crate) mod listing;
 pub mod object;

@@ -4,3 +4,4 @@ pub mod healing;
 pub(crate) mod lifecycle;
 pub(crate) mod recovery;
 pub mod shards;
+pub(crate) mod upload_expiry;

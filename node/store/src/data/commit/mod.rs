@@ -128,7 +128,7 @@ struct RowWrite<'a> {
 impl Committer {
     /// Writes the row of an object, or adds a version. An error means that nothing was proposed.
     #[boxed]
-    pub(crate) async fn commit<'a>(&'a self, commit: Commit<'a>) -> Result<Outcome, StoreError> {
+    pub(in crate::data) async fn commit<'a>(&'a self, commit: Commit<'a>) -> Result<Outcome, StoreError> {
         let Commit {
             bucket,
             key,

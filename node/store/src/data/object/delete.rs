@@ -28,7 +28,7 @@ use crate::data::versions::rejection;
 const DELETE_ATTEMPTS: usize = 3;
 
 /// A request to delete one version permanently.
-pub struct VersionDeletion<'a> {
+pub(crate) struct VersionDeletion<'a> {
     pub id: VersionId,
     pub bypass: Bypass,
     pub condition: Option<ObjectChange>,
@@ -40,7 +40,7 @@ pub struct VersionDeletion<'a> {
 }
 
 /// The decision on a [`VersionDeletion`].
-pub enum DeleteResult {
+pub(crate) enum DeleteResult {
     /// The version no longer exists. Contains the version if this request removed it.
     Version(Option<Version<Object>>),
     /// The condition failed on this version.
@@ -182,7 +182,7 @@ impl Objects {
 
     /// Deletes a version of a key in a versioned bucket, unless it is locked.
     #[boxed]
-    pub async fn delete_version(
+    pub(in crate::data) async fn delete_version(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,

@@ -5,7 +5,6 @@
 
 pub mod assembly;
 pub(crate) mod complete;
-pub mod idle;
 mod part;
 mod versioned;
 
@@ -229,7 +228,7 @@ impl Uploads {
     }
 
     /// Aborts an upload if its row has not changed since it was read.
-    pub(crate) async fn abort_stored(&self, stored: &StoredUpload) -> Result<(), StoreError> {
+    pub(super) async fn abort_stored(&self, stored: &StoredUpload) -> Result<(), StoreError> {
         let state = match stored.row.abort_step::<NodeRules>() {
             AbortStep::Abort => UploadState::Aborted,
             AbortStep::Fence(completion) => {

@@ -7,8 +7,9 @@
 use std::ops::Range;
 
 use futures_util::future::try_join;
-use trellis_cluster::Target;
+use trellis_cluster::{Swapped, Target};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::is_encrypted;
@@ -199,5 +200,31 @@ impl Uploads {
         let (shared_range, size) = (source.plaintext_range(range.clone()), range.end - range.start);
         let body = Incoming::from_stream(source.bytes(range), size);
         self.store_part(bucket, part, body, shared_range).await
+    }
+
+    /// Rewrites an old upload row before a part is stored, so that the upload does not appear idle while the part is in
+    /// flight. If the rewrite fails, the part is still stored.
+    async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
+        let now_us = self.coordinator.creation_us();
+        let periods = self.coordinator.limits.idle_periods();
+        if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
+            return Ok(());
+        }
+        let (op, swap) = (
+            self.coordinator.fresh_op(),
+            upload.swap_to_state(upload.row.state.clone()),
+        );
+        // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
+        let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
+        match rewrite.await {
+            // Either another part has renewed the row, or the upload no longer accepts parts.
+            Ok(Swapped::Refused(current)) => {
+                match current.as_ref().and_then(|accepted| accepted.content.live()?.upload()) {
+                    Some(current) if current.accepts_parts() => Ok(()),
+                    Some(_) | None => Err(StoreError::NoSuchUpload),
+                }
+            }
+            Ok(Swapped::Written(_)) | Err(_) => Ok(()),
+        }
     }
 }

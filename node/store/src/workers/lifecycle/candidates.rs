@@ -19,7 +19,7 @@ use super::STEP_ROWS;
 use super::rules::Rules;
 use crate::common::index::BucketIndex;
 use crate::data::listing::scan::just_after;
-use crate::data::uploads::idle::skip_finished;
+use crate::workers::upload_expiry::skip_finished;
 
 /// An object, key or upload for which a rule is due according to this node's rows.
 pub(super) enum Candidate {

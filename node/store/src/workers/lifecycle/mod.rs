@@ -31,7 +31,7 @@ use crate::buckets::Buckets;
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
-use crate::data::commit::{Commit, CommitMode, CommitResult, Committer, Outcome};
+use crate::data::commit::{Commit, CommitMode, Committer};
 use crate::data::object::Objects;
 use crate::data::object::attributes::STORAGE_CLASS;
 use crate::data::uploads::Uploads;
@@ -189,7 +189,7 @@ impl LifecycleWorker {
 
     async fn abort_if_due(
         &self,
-        _: &Permit,
+        permit: &Permit,
         bucket: &BucketInfo,
         rules: &Rules,
         key: &ObjectKey,
@@ -197,7 +197,7 @@ impl LifecycleWorker {
     ) -> Result<u64, StoreError> {
         let result = match self.uploads.stored_upload(bucket, key, upload).await {
             Ok(stored) if rules.is_upload_due(key, &stored.row) => {
-                self.uploads.abort_stored(&stored).await.map(|()| true)
+                self.uploads.abort_due(permit, &stored).await.map(|()| true)
             }
             stored => stored.map(|_| false),
         };
@@ -247,8 +247,7 @@ impl LifecycleWorker {
             trigger: cause.by_rule(),
             mode: CommitMode::Replace { current, hold: None },
         };
-        let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
-        let result = commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }));
+        let result = self.committer.commit_due(permit, commit).await;
         self.record(result, cause == ChangeCause::Transition)
     }
 

@@ -14,9 +14,9 @@ use trellis_spec::version::lock::Bypass;
 use super::{LifecycleWorker, STEP_ROWS};
 use crate::common::cause::ChangeCause;
 use crate::common::support::CoordinatorExt;
-use crate::data::commit::{Commit, CommitMode, CommitResult, Outcome, VersionMode};
+use crate::data::commit::{Commit, CommitMode, VersionMode};
 use crate::data::object::attributes::STORAGE_CLASS;
-use crate::data::object::delete::{DeleteResult, VersionDeletion};
+use crate::data::object::delete::VersionDeletion;
 use crate::data::object::locate::ObjectRef;
 use crate::data::versions::unexpected;
 
@@ -69,7 +69,7 @@ impl LifecycleWorker {
 
     async fn apply_to_version(
         &self,
-        _: &Permit,
+        permit: &Permit,
         bucket: &BucketInfo,
         key: &ObjectKey,
         change: Change<Action>,
@@ -91,8 +91,7 @@ impl LifecycleWorker {
                     trigger: ChangeCause::ExpireWithMarker.by_rule(),
                     mode: CommitMode::Version(VersionMode::marker(Some(if_unchanged))),
                 };
-                let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
-                commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }))
+                self.committer.commit_due(permit, commit).await
             }
             Action::DeleteVersion => {
                 let deletion = VersionDeletion {
@@ -102,8 +101,7 @@ impl LifecycleWorker {
                     clause: Some(clause),
                     trigger: ChangeCause::Expire.by_rule(),
                 };
-                let delete_result = self.objects.delete_version(bucket, key, deletion).await;
-                delete_result.map(|delete_result| matches!(delete_result, DeleteResult::Version(Some(_))))
+                self.objects.delete_due_version(permit, bucket, key, deletion).await
             }
             Action::Transition(class) => {
                 let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
-use trellis_cluster::{Coordinator, Job, Permit, Removal, Runner, Swapped};
+use trellis_cluster::{Coordinator, Job, Permit, Removal, Runner};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_locks::Mutex;
@@ -17,14 +17,14 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_spec::layout::Partition;
-use trellis_spec::register::{Accepted, Cell};
+use trellis_spec::register::Cell;
 use trellis_spec::row::{BucketId, BucketState, Row, RowKey, Upload, UploadId, bucket_of, successor};
 
-use super::{StoredUpload, Uploads};
 use crate::buckets::{Buckets, info};
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::data::body::parts::stored_parts;
+use crate::data::uploads::{StoredUpload, Uploads};
 
 /// The interval between scans.
 const SCAN_INTERVAL_S: u64 = 900;
@@ -214,7 +214,7 @@ impl UploadExpiry {
         let is_unfinished_upload = |cell: &Cell<Row>| {
             cell.accepted
                 .as_ref()
-                .and_then(upload_in)
+                .and_then(|accepted| accepted.content.live()?.upload())
                 .is_some_and(Upload::is_unfinished)
         };
         let unfinished = rows.filter(|(_, cell)| is_unfinished_upload(cell));
@@ -278,8 +278,8 @@ impl UploadExpiry {
 
     /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
     /// was read.
-    async fn abort_idle(&self, _: &Permit, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
-        match self.uploads.abort_stored(upload).await {
+    async fn abort_idle(&self, permit: &Permit, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
+        match self.uploads.abort_due(permit, upload).await {
             Ok(()) => {
                 let (bucket, key) = (bucket.name.as_str(), key.as_str());
                 tracing::info!(
@@ -299,32 +299,6 @@ impl UploadExpiry {
     }
 }
 
-impl Uploads {
-    /// Rewrites an old upload row before a part is stored, so that the upload does not appear idle while the part is in
-    /// flight. If the rewrite fails, the part is still stored.
-    pub(crate) async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
-        let now_us = self.coordinator.creation_us();
-        let periods = self.coordinator.limits.idle_periods();
-        if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
-            return Ok(());
-        }
-        let (op, swap) = (
-            self.coordinator.fresh_op(),
-            upload.swap_to_state(upload.row.state.clone()),
-        );
-        // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
-        let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
-        match rewrite.await {
-            // Either another part has renewed the row, or the upload no longer accepts parts.
-            Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {
-                Some(current) if current.accepts_parts() => Ok(()),
-                Some(_) | None => Err(StoreError::NoSuchUpload),
-            },
-            Ok(Swapped::Written(_)) | Err(_) => Ok(()),
-        }
-    }
-}
-
 /// Advances a scan of the local upload rows with this prefix past finished uploads. Returns `None` at their end.
 pub(crate) async fn skip_finished(
     coordinator: &Coordinator,
@@ -340,10 +314,6 @@ pub(crate) async fn skip_finished(
         .await;
     // The scan reports an unreadable row when it reaches that row.
     Some(skipped.unwrap_or(from)).filter(|from| *from < end)
-}
-
-fn upload_in(accepted: &Accepted<Row>) -> Option<&Upload> {
-    accepted.content.live()?.upload()
 }
 
 fn candidate(row: &RowKey) -> Option<Candidate> {
