@@ -163,12 +163,11 @@ pub trait Rows: Send + Sync {
     fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Makes a batch of new data visible, and queues it for the log.
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError>;
-    /// Like [`apply`](Self::apply), but specifies which space the batch may use. A store without a disk has no reserve.
-    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
-        let _ = class;
-        self.apply(batch)
+    /// Makes a batch visible, and queues it for the log. `class` decides which space it may use.
+    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError>;
+    /// [Applies](Self::apply_within) a batch of new data.
+    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
+        self.apply_within(batch, SpaceClass::New)
     }
     /// The number of times that the store has been opened, including this time. It is 0 for a store without a disk.
     fn starts(&self) -> u64 {

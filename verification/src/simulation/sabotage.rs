@@ -17,7 +17,7 @@ use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Content, Request};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Position, Rows, RowsError, Verification, Versioned, WriteAdmission};
+use trellis_storage::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 
 use super::backup::LAYOUTS;
 
@@ -169,7 +169,7 @@ impl Rows for SabotagedRows {
         Ok(self.sabotage.report_as_durable(self.rows.scan(from, to, limit)?))
     }
 
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
+    fn apply_within(&self, batch: Batch, _: SpaceClass) -> Result<Position, RowsError> {
         // A node that has lost a layout may be unable to start, which would end the run before any check.
         let has_layout = || batch.iter().any(|(key, _)| key.first() == Some(&LAYOUTS));
         if self.triggers(Sabotage::LostBatches, 100) && !has_layout() {

@@ -228,10 +228,6 @@ impl Rows for DiskRows {
         Box::pin(self.engine.ready())
     }
 
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.engine.apply(batch)
-    }
-
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         self.engine.apply_within(batch, class)
     }

@@ -176,10 +176,6 @@ impl Rows for MemoryRows {
         Box::pin(self.0.process.engine.ready())
     }
 
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.apply_within(batch, SpaceClass::New)
-    }
-
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         let position = self.0.process.engine.apply_within(batch, class)?;
         self.0.to_write.notify_one();

@@ -26,10 +26,6 @@ pub(in crate::simulation) struct WatchedBlocks {
 }
 
 impl Rows for WatchedRows {
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.apply_within(batch, SpaceClass::New)
-    }
-
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         let mirrored = batch.iter().filter(|(key, _)| is_mirrored(key));
         let writes = Vec::from_iter(mirrored.map(|(key, change)| (key.clone(), change.clone().into_value())));

@@ -8,7 +8,7 @@ use loom::thread::JoinHandle;
 
 use super::disk::Disk;
 use super::engine::{Engine, RowsConfig, Step};
-use super::rows::{Batch, Change, Position, Rows, RowsError, Versioned};
+use super::rows::{Batch, Change, Position, Rows, RowsError, SpaceClass, Versioned};
 use crate::env::{Boxed, Frozen};
 use crate::spawn;
 
@@ -71,7 +71,7 @@ impl Rows for Store {
         self.0.scan(from, to, limit)
     }
 
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
+    fn apply_within(&self, batch: Batch, _: SpaceClass) -> Result<Position, RowsError> {
         self.0.apply(batch)
     }
 

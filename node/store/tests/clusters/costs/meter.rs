@@ -136,10 +136,6 @@ impl<R: Rows> Rows for Metered<R> {
         self.inner.ready()
     }
 
-    fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.inner.apply(batch)
-    }
-
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         self.inner.apply_within(batch, class)
     }
