@@ -24,9 +24,7 @@ use crate::relay::search::{self, Relays};
 use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
-use crate::{
-    Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, dialing, fanout, reversal,
-};
+use crate::{Identity, Keychain, Lane, LinkError, Message, Network, PeerId, Service, dialing, fanout, reversal};
 
 /// The configuration and dependencies of a [`Mesh`].
 pub struct MeshConfig {

@@ -17,7 +17,7 @@ use trellis_spec::register::{Accepted, Cell, Content, Copied, Fetch, OpId};
 use trellis_spec::row::{BucketId, BucketName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
+use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows, SpaceClass};
 
 const EPOCH: PartitionEpoch = PartitionEpoch {
     partition: Partition(7),
@@ -126,7 +126,16 @@ impl Fixture {
                 self.disk.cut_power(self.env.random_u64());
                 (self.rows, self.cells) = open(&self.env, &self.disk);
             }
-            _ => while self.cells.lock(EPOCH.partition).clear(EPOCH, 90).unwrap() > 0 {},
+            _ => self.clear(),
+        }
+    }
+
+    /// Removes the epoch as a handover does.
+    fn clear(&self) {
+        self.cells.lock(EPOCH.partition).discard_cached_state(EPOCH);
+        for keys in self.cells.remaining_keys(EPOCH, 100_000) {
+            let batch = keys.unwrap().into_iter().map(|key| (key, Change::Remove)).collect();
+            self.rows.apply(batch).unwrap();
         }
     }
 

@@ -173,7 +173,7 @@ async fn start_counting_node(timing: Timing) -> (Node, Node, Arc<Mesh>, Arc<Atom
 fn handshaker(node: &Node) -> Handshaker {
     Handshaker {
         credentials: Credentials::new(&node.identity),
-        keychain: crate::Keychain::in_memory(&node.secret),
+        keychain: Keychain::in_memory(&node.secret),
         cluster: node.cluster,
     }
 }

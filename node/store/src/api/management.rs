@@ -275,15 +275,17 @@ impl ClusterStore {
     }
 
     /// Creates an access key with the given ID and secret, unless a key with that ID exists or was deleted.
-    pub fn import_key(
+    pub async fn import_key(
         &self,
         name: &str,
         new_key: &NewKey,
         rights: KeyRights,
         provenance: Provenance,
         arrival: Arrival,
-    ) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
-        self.access_keys.import_key(name, new_key, rights, provenance, arrival)
+    ) -> Result<ImportOutcome, KeyError> {
+        self.access_keys
+            .import_key(name, new_key, rights, provenance, arrival)
+            .await
     }
 
     /// Whether an access key with this ID exists or was deleted.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_admin::{Diagnosis, NextStep};
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{Reason, LossReport, handover_of, import_block, report_losses};
+use trellis_cluster::{LossReport, Reason, handover_of, import_block, report_losses};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
@@ -78,7 +78,7 @@ impl Operator<'_> {
         world.sim.sleep(REPAIR_TIME).await;
         let Some(report) = self.losses().await else { return };
         // All entries are checked before the first deletion, after which the other versions of its key may be intact.
-        let objects = report.losses.blocks.objects.iter();
+        let objects = report.blocks.objects.iter();
         let objects = Vec::from_iter(objects.filter(|object| object.upload_id.is_none()));
         let removals = world.cluster.removals();
         if let Some(object) = objects.iter().find(|object| removals.is_recoverable(&object.key)) {
@@ -116,13 +116,7 @@ impl Operator<'_> {
 
     /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node.
     pub(super) async fn delete_corrupt_objects(self) -> Option<()> {
-        for row in self
-            .losses()
-            .await?
-            .corrupt
-            .iter()
-            .filter(|row| row.is_confirmed)
-        {
+        for row in self.losses().await?.corrupt.iter().filter(|row| row.is_confirmed) {
             if let Some(key) = &row.key {
                 self.world.counters.count("advice: a corrupt object was deleted");
                 self.delete(row.bucket.as_deref(), key, row.version_id.as_deref()).await;

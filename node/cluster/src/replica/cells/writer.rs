@@ -332,7 +332,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Discards everything that is cached about an epoch whose rows are about to be cleared.
-    pub(super) fn discard_cached_state(&mut self, epoch: PartitionEpoch) {
+    pub fn discard_cached_state(&mut self, epoch: PartitionEpoch) {
         self.state.totals.remove(&epoch);
         self.state.ledgers.remove(&epoch);
         self.state.counted.remove(&epoch);

@@ -12,10 +12,8 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::reads::SessionToken;
 use trellis_s3api::store::Origin;
-use trellis_spec::block::Finding;
 use trellis_spec::register::{Accepted, Content, Fetch};
-use trellis_spec::row::{self, Address, Completion, Row};
-use trellis_spec::upload::FenceOutcome;
+use trellis_spec::row::{self, Completion, Row};
 use trellis_spec::version::VersionId;
 
 use super::Uploads;

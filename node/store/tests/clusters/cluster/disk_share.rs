@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::{Limits, Job, WorkerReport, worker_reports};
+use trellis_cluster::{Job, Limits, WorkerReport, worker_reports};
 
 use super::slow_fetches::{SECOND, distinct_body};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use trellis_cluster::common::keyspace::physical;
 use trellis_cluster::coordinator::routing::place::Spread;
 use trellis_cluster::replica::Payload;
-use trellis_cluster::{MissingCopies, Reason, ReplicaReport, Job, assess_redundancy, compare_now, worker_reports};
+use trellis_cluster::{Job, MissingCopies, Reason, ReplicaReport, assess_redundancy, compare_now, worker_reports};
 use trellis_env::tags::table::HEADS;
 use trellis_s3api::error::StoreError;
 use trellis_spec::digest::comparison::DigestScope;
@@ -318,10 +318,7 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
         );
         let scrub = || {
             let workers = worker_reports(&cluster.nodes[1].coordinator);
-            workers
-                .into_iter()
-                .find(|report| report.worker == Job::Scrub)
-                .unwrap()
+            workers.into_iter().find(|report| report.worker == Job::Scrub).unwrap()
         };
         assert_eq!(scrub().last_error, None);
         cluster.nodes[1].coordinator.replica.repairs().scrub_now();

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_locks::Mutex;
 use trellis_link::PeerId;
+use trellis_locks::Mutex;
 
 use super::{Cluster, DurableState, SETTLE_TIME, Simulation, start_node};
 

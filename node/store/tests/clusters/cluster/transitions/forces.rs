@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{ElectError, ElectionResult, Fenced, Overruled, Job, elect, worker_reports};
+use trellis_cluster::{ElectError, ElectionResult, Fenced, Job, Overruled, elect, worker_reports};
 use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutVersion, Partition};

@@ -26,7 +26,7 @@ use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::health::absence::long_absent_nodes;
 use trellis_cluster::health::census::census;
 use trellis_cluster::trace::Recorder;
-use trellis_cluster::{Amount, ElectionResult, Layouts, Limits, Job, assess_redundancy, elect, worker_reports};
+use trellis_cluster::{Amount, ElectionResult, Job, Layouts, Limits, assess_redundancy, elect, worker_reports};
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{
     Announcement, Knowledge, Layout, LayoutRequirements, LayoutUpdate, LayoutVersion, Partition, barred, successor,
@@ -245,10 +245,7 @@ fn census_predicts_the_amount_that_a_new_node_copies() {
             simulation.sleep(Duration::from_millis(100)).await;
         }
         let workers = worker_reports(&cluster.nodes[3].coordinator);
-        let copied = workers
-            .iter()
-            .find(|report| report.worker == Job::Migration)
-            .unwrap();
+        let copied = workers.iter().find(|report| report.worker == Job::Migration).unwrap();
         assert_eq!(copied.done, expected);
     });
 }

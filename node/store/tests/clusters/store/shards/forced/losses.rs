@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use trellis_cluster::{
-    AffectedRange, Imported, LossReport, RecoveryStage, Job, WorkerState, import_block, lost_objects, report_losses,
+    AffectedRange, Imported, Job, LossReport, RecoveryStage, WorkerState, import_block, lost_objects, report_losses,
 };
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
