@@ -88,7 +88,7 @@ enum Command {
     Role(credentials::role::Role),
     #[command(subcommand)]
     Provider(credentials::provider::Provider),
-    #[command(subcommand, name = "encryption-key", alias = "secret")]
+    #[command(subcommand, name = "encryption-key")]
     Secret(secret::Secret),
     #[command(subcommand)]
     Bucket(bucket::Bucket),

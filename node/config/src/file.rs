@@ -11,7 +11,7 @@ use trellis_cluster::bandwidth::limit::{InvalidLimit, RATES};
 use trellis_env::text;
 
 use crate::variables::{self, Overlay, Variables};
-use crate::{BadValue, Config, ConfigError, bad_value, listen, quantities, renamed, web};
+use crate::{BadValue, Config, ConfigError, bad_value, listen, quantities, web};
 
 /// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections
 /// are here.
@@ -149,7 +149,7 @@ impl ConfigFile {
             error.set_input(Some(text));
             ConfigError::Toml {
                 path: path.to_owned(),
-                problem: renamed::without_former_names(&text::toml_problem(text, &error)),
+                problem: text::toml_problem(text, &error),
             }
         };
         let value_error = |value: BadValue| match overlay.variable_of(&value.key) {
@@ -158,6 +158,7 @@ impl ConfigFile {
         };
         let mut digits = Vec::new();
         let mut table = DeTable::parse(text).map_err(file_error)?;
+        rename_data_folder(table.get_mut());
         overlay.apply(table.get_mut())?;
         quantities::convert(table.get_mut(), &mut digits).map_err(value_error)?;
         let file = Self::from_table(table);
@@ -181,5 +182,15 @@ impl ConfigFile {
             k2v,
             bandwidth,
         })
+    }
+}
+
+/// Reads the key `data_folder`, which is in the files that version 0.1.0 generated, as `data_dir`. Beside `data_dir`,
+/// it stays an unknown key.
+fn rename_data_folder(root: &mut DeTable<'_>) {
+    if !root.contains_key("data_dir")
+        && let Some((key, value)) = root.remove_entry("data_folder")
+    {
+        root.insert(Spanned::new(key.span(), "data_dir".into()), value);
     }
 }

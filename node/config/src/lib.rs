@@ -20,7 +20,6 @@ pub mod membership;
 pub mod partitions;
 mod quantities;
 mod redundancy;
-mod renamed;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod settings;
@@ -74,7 +73,7 @@ pub const SECRET_VARIABLE: &str = "TRELLIS_CLUSTER_SECRET";
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The data directory.
-    #[serde(rename = "data_dir", alias = "data_folder")]
+    #[serde(rename = "data_dir")]
     pub data_folder: PathBuf,
     /// The file with the cluster secret. The secret may come from the environment instead.
     pub cluster_secret_file: Option<PathBuf>,
@@ -125,7 +124,7 @@ pub struct Config {
     #[serde(default)]
     pub blocks: BlocksConfig,
     /// Directories for blocks, each on a separate disk. Without any, blocks are stored in the data directory.
-    #[serde(default, rename = "block_dir", alias = "block_folder")]
+    #[serde(default, rename = "block_dir")]
     pub block_folder: Vec<BlockFolderConfig>,
     /// The cluster's first layout.
     pub initial_layout: InitialLayout,

@@ -1,12 +1,10 @@
 //! Validation of the numeric limits in a configuration.
-//!
-//! Some fields keep their former names; [`renamed`] maps them to their configuration keys.
 
 use std::ops::RangeInclusive;
 
 use trellis_storage::COMPRESSION_LEVEL_MAX;
 
-use crate::{BadValue, Config, bad_value, renamed};
+use crate::{BadValue, Config, bad_value};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -19,7 +17,6 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
     for (key, value, range) in ranges(config) {
         if !range.contains(&value) {
             let problem = format!("{value} is not between {} and {}", range.start(), range.end());
-            let problem = problem + &renamed::former_name_note(key);
             return Err(bad_value(key, problem));
         }
     }

@@ -121,24 +121,26 @@ fn misspelt_k2v_key_is_named_with_its_line() {
 }
 
 #[test]
-fn former_key_names_are_accepted_but_not_suggested() {
-    let text = format!("{EXAMPLE}\n[[block_dir]]\npath = \"/mnt/a\"\ncapacity = \"1GB\"\n");
-    for (current, former) in renamed::RENAMED {
-        let config_with = |name: &str| {
-            let text = text.replace(&format!("\n{current} = "), &format!("\n{name} = "));
-            text.replace(&format!("\n[[{current}]]"), &format!("\n[[{name}]]"))
-        };
-        assert_ne!(config_with(former), text, "the example has no {current}");
-        assert_eq!(parse(&config_with(former)).unwrap(), parse(&text).unwrap(), "{former}");
-        let error = parse(&config_with("misspelt")).unwrap_err();
-        assert!(error.contains(&format!("`{current}`")), "{error}");
-        assert!(!error.contains(&format!("`{former}`")), "{error}");
+fn data_folder_is_read_as_data_dir() {
+    let generated = EXAMPLE.replace("\ndata_dir = ", "\ndata_folder = ");
+    assert_ne!(generated, EXAMPLE);
+    assert_eq!(parse(&generated).unwrap(), parse(EXAMPLE).unwrap());
+    let error = parse(&format!("data_dir = \"other\"\n{generated}")).unwrap_err();
+    assert!(error.contains("unknown field `data_folder`"), "{error}");
+}
+
+#[test]
+fn unknown_key_is_reported_with_the_valid_keys_of_its_table() {
+    for (valid, unknown) in [
+        ("peer_timeout_ms", "peer_silence_ms"),
+        ("gc_grace_ms", "collect_grace_ms"),
+        ("compaction_min_garbage_bytes", "waste_bytes"),
+    ] {
+        let text = EXAMPLE.replace(&format!("\n{valid} = "), &format!("\n{unknown} = "));
+        let error = parse(&text).unwrap_err();
+        assert!(error.contains(&format!("unknown field `{unknown}`")), "{error}");
+        assert!(error.contains(&format!("`{valid}`")), "{error}");
     }
-    let error = parse(&EXAMPLE.replace("\nstraggler_timeout_ms = 150", "\npatience_ms = 0")).unwrap_err();
-    assert!(
-        error.contains("limits.straggler_timeout_ms") && error.contains("patience_ms"),
-        "{error}"
-    );
 }
 
 #[test]

@@ -88,10 +88,10 @@ impl Message {
 pub struct Timing {
     /// A connection closes if it receives no data for this long. Rounded down to a multiple of the heartbeat interval,
     /// with a minimum of two intervals.
-    #[serde(rename = "peer_timeout_ms", alias = "peer_silence_ms")]
+    #[serde(rename = "peer_timeout_ms")]
     pub peer_silence_ms: u64,
     /// The interval between pings. It should be a fraction of `peer_silence_ms`.
-    #[serde(rename = "heartbeat_interval_ms", alias = "beat_interval_ms")]
+    #[serde(rename = "heartbeat_interval_ms")]
     pub beat_interval_ms: u64,
     /// The time limit for opening a TCP connection, and again for the handshake on it.
     pub handshake_timeout_ms: u64,

@@ -224,7 +224,7 @@ fn files_created_by_root_belong_to_the_directory_owner() {
     let before = fs::read_to_string(&config).unwrap();
     fs::create_dir(home.path().join("disk")).unwrap();
     chown(home.path().join("disk"), Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
-    let dir = |name: &str| format!("\n[[block_folder]]\npath = \"{}\"\ncapacity = \"1GB\"\n", path(name));
+    let dir = |name: &str| format!("\n[[block_dir]]\npath = \"{}\"\ncapacity = \"1GB\"\n", path(name));
     fs::write(&config, before.clone() + &dir("disk") + &dir("one/node-1/blocks")).unwrap();
     chown(&config, Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     let mut node = spawn(&["server", "--config", &config], &home.path().join("log"));
@@ -448,7 +448,7 @@ fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Process) {
     fs::create_dir(&dir).unwrap();
     run_checked("cp", &["-a", text(&cluster.path("node-1")), text(&disk.join("node"))]);
     cluster.edit(1, "data_dir = \"node-1\"", &format!("data_dir = {data:?}"));
-    let block_dir_section = format!("\n[[block_folder]]\npath = {dir:?}\ncapacity = \"20MB\"\n");
+    let block_dir_section = format!("\n[[block_dir]]\npath = {dir:?}\ncapacity = \"20MB\"\n");
     let config = cluster.config(1);
     fs::write(&config, fs::read_to_string(&config).unwrap() + &block_dir_section).unwrap();
     let mut service = Command::new("unshare");

@@ -352,7 +352,7 @@ fn layout_is_forced_only_if_necessary_and_confirmed() {
         let arguments = force_arguments(&own_dir, lost, options);
         ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    let allow_recent = "--although-heard";
+    let allow_recent = "--allow-recently-seen";
     let too_soon = run_failing(&[&second_id, &third_id], &[]);
     assert_contains_all(
         &too_soon,

@@ -155,19 +155,19 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     assert_eq!((&rotated["id"], &rotated["name"]), (&created["id"], &created["name"]));
     let new = rotated["secret"].as_str().unwrap();
     assert!(new.len() == 40 && new != secret, "{new}");
-    let text_output = ok(&["key", "renew", id, "--data", data]);
+    let text_output = ok(&["key", "rotate", id, "--data", data]);
     assert!(
         text_output.starts_with(&format!("access key  {id}\nsecret  ")),
         "{text_output}"
     );
-    let unknown_key_error = run_failing(&["key", "renew", "TKNOBODY"]);
+    let unknown_key_error = run_failing(&["key", "rotate", "TKNOBODY"]);
     assert!(
         unknown_key_error.contains("no access key TKNOBODY"),
         "{unknown_key_error}"
     );
 
     let other = run(&["key", "create", "Anna's laptop / 50%41"]);
-    assert_eq!(run(&["key", "renew", "Anna's laptop / 50%41"])["id"], other["id"]);
+    assert_eq!(run(&["key", "rotate", "Anna's laptop / 50%41"])["id"], other["id"]);
     run(&["key", "delete", "Anna's laptop / 50%41"]);
     assert!(!ids(&run(&["key", "list"])).contains(&other["id"].as_str().unwrap()));
 

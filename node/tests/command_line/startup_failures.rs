@@ -419,15 +419,15 @@ fn block_directory_cases() -> Vec<FailureCase> {
     vec![
         case(
             "a missing block directory",
-            |fixture| fixture.append("[[block_folder]]\npath = \"disk\"\ncapacity = \"1GB\"\n"),
+            |fixture| fixture.append("[[block_dir]]\npath = \"disk\"\ncapacity = \"1GB\"\n"),
             &["disk does not exist", "its disk is mounted"],
         ),
         case(
             "a new block directory with a capacity of two bytes",
             |fixture| {
                 fs::create_dir(fixture.path("disk")).unwrap();
-                fixture.append("[[block_folder]]\npath = \"disk\"\ncapacity = 2\n");
-                fixture.append("[[block_folder]]\npath = \"node-1/blocks\"\ncapacity = \"1GB\"\n");
+                fixture.append("[[block_dir]]\npath = \"disk\"\ncapacity = 2\n");
+                fixture.append("[[block_dir]]\npath = \"node-1/blocks\"\ncapacity = \"1GB\"\n");
             },
             &["disk is invalid", "2 bytes", "2TB"],
         ),
@@ -437,7 +437,7 @@ fn block_directory_cases() -> Vec<FailureCase> {
                 let before = fs::read_to_string(fixture.path("node-1.toml")).unwrap();
                 fs::create_dir(fixture.path("disk")).unwrap();
                 for name in ["disk", "node-1/blocks"] {
-                    fixture.append(&format!("[[block_folder]]\npath = \"{name}\"\ncapacity = \"1GB\"\n"));
+                    fixture.append(&format!("[[block_dir]]\npath = \"{name}\"\ncapacity = \"1GB\"\n"));
                 }
                 fixture.run_once();
                 fs::write(fixture.path("node-1.toml"), before).unwrap();

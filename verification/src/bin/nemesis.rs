@@ -95,10 +95,10 @@ struct CommonOptions {
     #[arg(long = "folder", global = true)]
     directory: Option<PathBuf>,
     /// A fault to inject during the run. Can be repeated.
-    #[arg(long, alias = "harm", global = true, value_enum)]
+    #[arg(long, global = true, value_enum)]
     fault: Vec<Fault>,
     /// The average time between two faults, in milliseconds.
-    #[arg(long, alias = "harm-every-ms", global = true, default_value_t = 1_500)]
+    #[arg(long, global = true, default_value_t = 1_500)]
     fault_every_ms: u64,
     /// The maximum time that a process is down or unresponsive, in milliseconds.
     #[arg(long, global = true, default_value_t = 500)]

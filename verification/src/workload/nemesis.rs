@@ -110,7 +110,7 @@ impl Capabilities {
 }
 
 /// Makes anti-entropy repair more frequent than by default, because a run waits for it at the end.
-const REPAIR_SETTINGS: &str = "\n[limits]\nrepair_pause_ms = 10_000\n";
+const REPAIR_SETTINGS: &str = "\n[limits]\nrepair_interval_ms = 10_000\n";
 
 /// The links, disks and settings that a cluster needs for these faults.
 pub fn harness(faults: &[Fault]) -> Harness {

@@ -137,7 +137,7 @@ impl Operator {
     pub(super) async fn force(&self, via: u16, storage_nodes: &[u16], lost: &[u16]) -> Option<()> {
         self.stage(via, storage_nodes).await?;
         let mut force = vec!["layout".to_owned(), "force".to_owned()];
-        force.extend(["--epoch", "1", "--although-heard", "--json"].map(str::to_owned));
+        force.extend(["--epoch", "1", "--allow-recently-seen", "--json"].map(str::to_owned));
         for node in lost {
             force.extend(["--lost".to_owned(), self.id(*node)?]);
         }

@@ -21,7 +21,7 @@ const STORAGE_SETTINGS: &str = "
 min_free_bytes = 50_331_648
 reserve_bytes = 25_165_824
 segment_bytes = 4_194_304
-waste_bytes = 4_194_304
+compaction_min_garbage_bytes = 4_194_304
 ";
 const REJECTION: &str = "503 ServiceUnavailable";
 const SMALL_BYTES: usize = 48 << 10;

@@ -56,7 +56,7 @@ impl Fixture {
             fs::create_dir(directory.join(disk)).unwrap();
             mount(directory, disk);
             let path = directory.join(disk);
-            writeln!(config, "\n[[block_folder]]\npath = {path:?}\ncapacity = \"1GB\"").unwrap();
+            writeln!(config, "\n[[block_dir]]\npath = {path:?}\ncapacity = \"1GB\"").unwrap();
         }
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));

@@ -59,7 +59,6 @@ pub(super) struct DeclaredRole {
     pub(super) id: Option<String>,
     trust_policy: DocumentSource,
     max_duration_s: Option<u64>,
-    #[serde(alias = "creates_buckets")]
     create_buckets: Option<bool>,
     operator: Option<bool>,
     policies: Option<BTreeSet<String>>,

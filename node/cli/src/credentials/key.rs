@@ -32,7 +32,6 @@ pub(crate) enum Key {
     Check(Check),
     Inherit(Inherit),
     Restrict(Restrict),
-    #[command(alias = "renew")]
     Rotate(Rotate),
     Expire(Expire),
     Limit(Limit),

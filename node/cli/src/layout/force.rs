@@ -47,7 +47,7 @@ pub(crate) struct Force {
     #[arg(long, value_name = "N")]
     version: Option<u64>,
     /// Allow a lost node that was seen within the last minute.
-    #[arg(long = "allow-recently-seen", alias = "although-heard")]
+    #[arg(long)]
     allow_recently_seen: bool,
     /// Force the layout. Without this option, the command only shows the effects.
     #[arg(long, requires = "version")]

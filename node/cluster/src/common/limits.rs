@@ -17,41 +17,40 @@ pub struct Limits {
     /// The maximum time that an operation on a row waits for replicas.
     pub request_deadline_ms: u64,
     /// How long to wait for a replica whose reply is useful but not required.
-    #[serde(rename = "straggler_timeout_ms", alias = "patience_ms")]
+    #[serde(rename = "straggler_timeout_ms")]
     pub patience_ms: u64,
     /// How long a replica may deliver no data before a block read also queries the next.
     pub hedge_ms: u64,
     /// The delay before a request is resent after a lost or rejected connection, within one operation.
-    #[serde(rename = "resend_delay_ms", alias = "resend_pause_ms")]
+    #[serde(rename = "resend_delay_ms")]
     pub resend_pause_ms: u64,
     /// How long requests are still delivered to replicas that were not needed for the acknowledgement.
     pub linger_ms: u64,
     /// The maximum backoff between two attempts of competing conditional writes.
-    #[serde(rename = "contention_backoff_max_ms", alias = "contention_pause_max_ms")]
+    #[serde(rename = "contention_backoff_max_ms")]
     pub contention_pause_max_ms: u64,
     /// The time without progress after which storing or fetching a block fails.
     pub block_deadline_ms: u64,
     /// The interval at which nodes exchange their log positions and clock readings.
-    #[serde(rename = "status_interval_ms", alias = "greet_interval_ms")]
+    #[serde(rename = "status_interval_ms")]
     pub greet_interval_ms: u64,
     /// The interval at which nodes exchange layouts. A node also starts an exchange as soon as it learns something.
-    #[serde(alias = "tidings_interval_ms")]
     pub gossip_interval_ms: u64,
     /// The number of partitions that are synced concurrently.
     pub sync_parallelism: usize,
     /// The delay before an interrupted sync is retried.
-    #[serde(rename = "sync_retry_delay_ms", alias = "sync_pause_ms")]
+    #[serde(rename = "sync_retry_delay_ms")]
     pub sync_pause_ms: u64,
     /// The rate limit for copying rows and blocks under client load, shared by all syncs of a node.
     pub sync_busy_bytes_per_s: u64,
     /// The interval of anti-entropy repair for blocks; rows are compared ten times as often. Detected corruption also
     /// triggers a repair.
-    #[serde(rename = "repair_interval_ms", alias = "repair_pause_ms")]
+    #[serde(rename = "repair_interval_ms")]
     pub repair_pause_ms: u64,
     /// A node that has been unreachable for this long stores no data in a newly applied layout.
     pub absent_after_s: u64,
     /// The delay between the end of a scrub, which verifies the hash of every block, and the start of the next.
-    #[serde(rename = "scrub_interval_s", alias = "scrub_pause_s")]
+    #[serde(rename = "scrub_interval_s")]
     pub scrub_pause_s: u64,
     /// The maximum read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
     pub scrub_bytes_per_s: u64,
@@ -74,15 +73,15 @@ pub struct Limits {
     pub linger_bytes: usize,
     /// The maximum duration of an upload. After it, no row that refers to the upload's blocks is written, and only then
     /// may those blocks be collected.
-    #[serde(rename = "upload_timeout_max_s", alias = "upload_valid_s")]
+    #[serde(rename = "upload_timeout_max_s")]
     pub upload_valid_s: u64,
     /// Multipart uploads are aborted after this long without a write; 0 disables this.
     pub upload_idle_s: u64,
     /// The minimum timeout of an upload of known size.
-    #[serde(rename = "upload_timeout_min_s", alias = "upload_least_s")]
+    #[serde(rename = "upload_timeout_min_s")]
     pub upload_least_s: u64,
     /// The slowest transfer rate that the timeout of an upload of known size allows for.
-    #[serde(rename = "upload_min_rate_kib_s", alias = "upload_slowest_kib_s")]
+    #[serde(rename = "upload_min_rate_kib_s")]
     pub upload_slowest_kib_s: u64,
     /// The time within which the completion of a multipart upload must finish; otherwise it is restarted.
     pub completion_valid_ms: u64,
@@ -98,25 +97,25 @@ pub struct Limits {
     /// How long a listing keeps scanning while it finds nothing to return.
     pub scan_deadline_ms: u64,
     /// How long buckets and access keys are cached. The outcome of a write never depends on a cached bucket.
-    #[serde(rename = "metadata_cache_ttl_ms", alias = "control_cache_ms")]
+    #[serde(rename = "metadata_cache_ttl_ms")]
     pub control_cache_ms: u64,
     /// If a bucket's deletion has not finished within this time, the next request that encounters it reopens the
     /// bucket.
     pub deletion_abandoned_ms: u64,
     /// The delay between two rounds of block garbage collection.
-    #[serde(rename = "gc_interval_ms", alias = "collect_pause_ms")]
+    #[serde(rename = "gc_interval_ms")]
     pub collect_pause_ms: u64,
     /// How long a block's data is kept after its last reference is gone. A download that lasts longer than this after
     /// its object was deleted fails.
-    #[serde(rename = "gc_grace_ms", alias = "collect_grace_ms")]
+    #[serde(rename = "gc_grace_ms")]
     pub collect_grace_ms: u64,
     /// The grace period while new data is rejected for lack of space. It is shorter because writes are waiting, and
     /// most downloads finish within it.
-    #[serde(rename = "gc_grace_full_ms", alias = "collect_grace_full_ms")]
+    #[serde(rename = "gc_grace_full_ms")]
     pub collect_grace_full_ms: u64,
     /// The rate limit for garbage collection under client load, in row lookups and block deletions. Collection is
     /// faster on an idle node, and when it falls behind.
-    #[serde(rename = "gc_steps_per_s", alias = "collect_steps_per_s")]
+    #[serde(rename = "gc_steps_per_s")]
     pub collect_steps_per_s: u64,
     /// The age at which tombstones are purged.
     pub tombstone_age_s: u64,

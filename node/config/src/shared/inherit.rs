@@ -12,7 +12,6 @@ use trellis_env::ownership::inherit_owner;
 use trellis_env::secret_file::{self, SecretFileError};
 
 use super::{SharedSettings, SharedWebhook};
-use crate::renamed::RENAMED;
 use crate::variables::Variables;
 
 /// Why the configuration file was not written.
@@ -79,14 +78,13 @@ pub fn write_config(
     Ok(())
 }
 
-/// The value of a key, under its current or its former name.
+/// The value of a key such as `s3.region`.
 fn lookup<'a>(root: &'a toml::Table, key: &str) -> Option<&'a toml::Value> {
     let (tables, name) = key.rsplit_once('.')?;
     let table = tables
         .split('.')
         .try_fold(root, |table, name| table.get(name)?.as_table())?;
-    let former = RENAMED.iter().find(|(current, _)| *current == name);
-    table.get(name).or_else(|| table.get(former?.1))
+    table.get(name)
 }
 
 fn has_webhook(root: &toml::Table, name: &str) -> bool {

@@ -119,7 +119,7 @@ fn keys_are_added_to_existing_tables_and_never_replace_a_value() {
     ] {
         assert_eq!(inherit(&cluster, text, &Variables::default()), cluster, "{text}");
     }
-    let own = inherit(&cluster, "[limits]\ncollect_grace_ms = 2", &Variables::default());
+    let own = inherit(&cluster, "[limits]\ngc_grace_ms = 2", &Variables::default());
     assert_eq!(
         messages(&cluster, &own),
         [

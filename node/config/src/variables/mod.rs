@@ -16,7 +16,6 @@ use trellis_env::text::unquote;
 use trellis_env::{logging, secret_file, seeded};
 
 use crate::file::Sections;
-use crate::renamed::RENAMED;
 use crate::{Config, ConfigError, SECRET_VARIABLE};
 pub(crate) use overlay::Overlay;
 use shape::{Scalar, Shape, keys_of};
@@ -215,14 +214,10 @@ pub(crate) fn key_names() -> Vec<String> {
         match shape {
             Shape::Scalar(_) => vec![prefix.trim_start_matches('.').to_owned()],
             Shape::List(element) => names(prefix, element),
-            Shape::Table(keys) => {
-                let current = keys
-                    .iter()
-                    .filter(|(key, _)| RENAMED.iter().all(|(_, former)| key != former));
-                current
-                    .flat_map(|(key, shape)| names(&format!("{prefix}.{key}"), shape))
-                    .collect()
-            }
+            Shape::Table(keys) => keys
+                .iter()
+                .flat_map(|(key, shape)| names(&format!("{prefix}.{key}"), shape))
+                .collect(),
         }
     }
     names("", &Shape::Table(all_keys()))
@@ -267,8 +262,7 @@ fn find<'n>(keys: &[(&'static str, Shape)], name: &'n str) -> Option<(Key, &'n s
 }
 
 fn find_in(keys: &[(&'static str, Shape)], name: &str) -> Option<Key> {
-    let is_current = |key: &str| RENAMED.iter().all(|(_, former)| key != *former);
-    keys.iter().filter(|(key, _)| is_current(key)).find_map(|(key, shape)| {
+    keys.iter().find_map(|(key, shape)| {
         let suffix_key = find_below(shape, name.strip_prefix(&key.to_ascii_uppercase())?)?;
         Some(suffix_key.prefixed_with(Step::Name(key)))
     })

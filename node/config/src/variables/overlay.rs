@@ -7,7 +7,6 @@ use toml::de::{DeArray, DeTable, DeValue};
 
 use super::shape::Scalar;
 use super::{Key, PREFIX, Step, Variables, all_keys, find, invalid, items};
-use crate::renamed::RENAMED;
 use crate::{ConfigError, quantities};
 
 /// The TOML parser identifies a value by its *span*, a range of byte offsets in the file. Values from variables get
@@ -118,9 +117,7 @@ impl Assignment {
             let new = Spanned::new(span(depth), new);
             parent = match (parent, *step) {
                 (DeValue::Table(table), Step::Name(name)) => {
-                    let former = RENAMED.iter().find(|(current, _)| *current == name);
-                    let under_former_name = former.and_then(|(_, former)| table.remove(*former));
-                    let existing = table.remove(name).or(under_former_name).filter(|_| next.is_some());
+                    let existing = table.remove(name).filter(|_| next.is_some());
                     let entry = table.entry(Spanned::new(span(depth), name.into()));
                     entry.or_insert(existing.unwrap_or(new)).get_mut()
                 }

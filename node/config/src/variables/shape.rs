@@ -25,7 +25,7 @@ pub(super) enum Scalar {
     Any,
 }
 
-/// The keys of the struct `T` with their types. They include `serde` aliases.
+/// The keys of the struct `T` with their types.
 pub(super) fn keys_of<T: DeserializeOwned>() -> Vec<(&'static str, Shape)> {
     match shape_at::<T>(&[]) {
         Shape::Table(keys) => keys,

@@ -59,8 +59,7 @@ fn every_documented_key_has_a_variable() {
 
 #[test]
 fn variables_override_the_file() {
-    let file =
-        EXAMPLE.replace("\nstraggler_timeout_ms", "\npatience_ms") + "[[block_folder]]\npath = \"/a\"\ncapacity = 1\n";
+    let file = EXAMPLE.replace("\ndata_dir", "\ndata_folder") + "[[block_dir]]\npath = \"/a\"\ncapacity = 1\n";
     let config = parse(
         Some(&file),
         &[
@@ -182,7 +181,7 @@ fn service_links_are_ignored_and_misspelt_variables_are_reported() {
 #[test]
 fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
     let file = EXAMPLE.replace("region = \"*\"", "region = \"1h\"");
-    let file = file.replace("\nscrub_interval_s = ", "\nscrub_pause_s = \"2w\" # ");
+    let file = file.replace("\nscrub_interval_s = ", "\nscrub_interval_s = \"2w\" # ");
     let pairs = [
         ("LIMITS_GC_GRACE_MS", "1h30m"),
         ("S3_XML_MAX_BYTES", "1MB"),

@@ -71,7 +71,7 @@ pub struct RowsConfig {
     /// but not below 8 MiB.
     pub segment_bytes: u64,
     /// The log is not cleaned until it has this much garbage, unless the disk is nearly full.
-    #[serde(rename = "compaction_min_garbage_bytes", alias = "waste_bytes")]
+    #[serde(rename = "compaction_min_garbage_bytes")]
     pub waste_bytes: u64,
     /// The size of the cache for index pages.
     pub cache_bytes: u64,

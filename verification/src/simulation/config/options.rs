@@ -17,7 +17,7 @@ pub struct SetupOptions {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// A filter of the features that a seed can select.
-    #[arg(long, alias = "weather", value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t)]
     profile: FaultProfile,
     /// Features that every run has, separated by commas.
     #[arg(long = "with", value_enum, value_delimiter = ',')]

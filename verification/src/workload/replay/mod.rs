@@ -104,16 +104,16 @@ fn settings(plan: &ReplayPlan) -> String {
     let collecting = match plan.block {
         None => String::new(),
         Some(_) => format!(
-            "upload_least_s = {}\nupload_slowest_kib_s = 64\n\
-             collect_pause_ms = 10\ncollect_grace_ms = 0\ncollect_steps_per_s = 1000000\n",
+            "upload_timeout_min_s = {}\nupload_min_rate_kib_s = 64\n\
+             gc_interval_ms = 10\ngc_grace_ms = 0\ngc_steps_per_s = 1000000\n",
             UPLOAD_DEADLINE.as_secs()
         ),
     };
     format!(
         "[limits]\nunconditional_writes = \"{mode}\"\nrequest_deadline_ms = 60000\n\
-         patience_ms = {STRAGGLER_TIMEOUT_MS}\nblock_bytes = {}\n\
-         linger_ms = 60000\ncontention_pause_max_ms = 1\ncontrol_cache_ms = 600000\n{purging}{collecting}\
-         [links.timing]\npeer_silence_ms = 600000\n",
+         straggler_timeout_ms = {STRAGGLER_TIMEOUT_MS}\nblock_bytes = {}\n\
+         linger_ms = 60000\ncontention_backoff_max_ms = 1\nmetadata_cache_ttl_ms = 600000\n{purging}{collecting}\
+         [links.timing]\npeer_timeout_ms = 600000\n",
         clients::BLOCK_BYTES
     )
 }
