@@ -13,8 +13,8 @@ use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeName;
 use trellis_config::variables::DATA_DIR;
 use trellis_config::{
-    ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts_with, generate_with,
-    parse_listen, partitions, write_cluster_secret,
+    Config, Generated, Generation, HostsGeneration, InitialLayout, generate, generate_for_hosts, parse_listen,
+    partitions, write_cluster_secret,
 };
 use trellis_env::{Env, boxed};
 use trellis_spec::layout::assign::NODES_MAX;
@@ -142,13 +142,12 @@ impl Check {
         let default =
             (system_config.exists() && path_variable(DATA_DIR).is_none()).then_some(system_config.as_os_str());
         let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
-        let (sections, file) = ConfigFile::load_optional(argument)?;
-        let config = sections.node;
+        let (config, file) = Config::load_optional(argument)?;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {
             report.warnings.extend(preflight::check_for_corruption(&config)?);
-            match Listeners::open_all(&config, &sections.k2v, &sections.https).await {
+            match Listeners::open(&config).await {
                 // The service has a capability that its user lacks in a shell.
                 Err(StartError::Listen { address, source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
                     report.warnings.push(format!(
@@ -264,7 +263,7 @@ impl Generate {
             }
         };
         let generated = match self.hosts.is_empty() {
-            true => generate_with(
+            true => generate(
                 &env,
                 &Generation {
                     nodes: self.nodes,
@@ -272,19 +271,19 @@ impl Generate {
                     s3: self.s3,
                     links: self.links,
                     admin: self.admin,
+                    k2v: self.k2v,
+                    partitions: self.partitions,
                 },
-                self.k2v,
-                self.partitions,
             ),
-            false => generate_for_hosts_with(
+            false => generate_for_hosts(
                 &env,
                 &HostsGeneration {
                     hosts: self.hosts,
                     folder,
                     s3: SocketAddr::new(ALL_INTERFACES, S3_PORT),
                     links: SocketAddr::new(ALL_INTERFACES, LINKS_PORT),
+                    partitions: self.partitions,
                 },
-                self.partitions,
             ),
         }?;
         for config in &generated.configs {

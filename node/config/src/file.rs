@@ -13,35 +13,9 @@ use trellis_env::text;
 use crate::variables::{self, Overlay, Variables};
 use crate::{BadValue, Config, ConfigError, bad_value, listen, quantities, web};
 
-/// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections
-/// are here.
-#[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub struct ConfigFile {
-    /// All sections other than `[https]`, `[k2v]` and `[bandwidth]`.
-    pub node: Config,
-    /// The additional S3 listener for TLS.
-    pub https: HttpsConfig,
-    /// The K2V API.
-    pub k2v: K2vConfig,
-    /// The use of bandwidth between nodes.
-    pub bandwidth: BandwidthConfig,
-}
-
-/// The sections of [`ConfigFile`] that are not in [`Config`]. The keys of both types automatically get environment
-/// variables.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Sections {
-    https: HttpsConfig,
-    k2v: K2vConfig,
-    bandwidth: BandwidthConfig,
-}
-
 /// The `[https]` section. It publishes S3 at a second address, so that `s3.listen` can stay where local clients expect it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct HttpsConfig {
     /// The second address, which is disabled if unset. It requires a certificate.
     #[serde(deserialize_with = "listen::deserialize_optional")]
@@ -49,7 +23,7 @@ pub struct HttpsConfig {
 }
 
 impl HttpsConfig {
-    fn check(&self, node: &Config) -> Result<(), BadValue> {
+    pub(crate) fn check(&self, node: &Config) -> Result<(), BadValue> {
         let problem = match self.listen {
             Some(_) if node.certificate.is_empty() => "requires a [[certificate]], but none is configured",
             Some(address) if address.port() != 0 && address == node.s3.listen => {
@@ -65,7 +39,6 @@ impl HttpsConfig {
 /// certificates of S3.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct K2vConfig {
     /// The address of the K2V port, which is disabled if unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
@@ -75,7 +48,6 @@ pub struct K2vConfig {
 /// The `[bandwidth]` section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct BandwidthConfig {
     /// The limit on the data that this node sends to other zones for repairs, migrations and shard moves. 0 means
     /// unlimited. A limit that an operator sets at run time takes precedence.
@@ -97,7 +69,7 @@ impl Default for BandwidthConfig {
 }
 
 impl BandwidthConfig {
-    fn check(&self) -> Result<(), BadValue> {
+    pub(crate) fn check(&self) -> Result<(), BadValue> {
         if !(1..=100).contains(&self.background_disk_percent) {
             let problem = format!("{} is not between 1 and 100", self.background_disk_percent);
             return Err(bad_value("bandwidth.background_disk_percent", problem));
@@ -109,7 +81,7 @@ impl BandwidthConfig {
     }
 }
 
-impl ConfigFile {
+impl Config {
     /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative
     /// paths in the file are resolved against its directory.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
@@ -121,20 +93,20 @@ impl ConfigFile {
             path: path.to_owned(),
             problem: problem.to_string(),
         })?;
-        let mut file = Self::parse_with(Some(&text), path, &Variables::from_environment())?;
-        file.node.resolve_paths(path.parent().unwrap_or(Path::new("")));
-        Ok(file)
+        let mut config = Self::parse_with(Some(&text), path, &Variables::from_environment())?;
+        config.resolve_paths(path.parent().unwrap_or(Path::new("")));
+        Ok(config)
     }
 
-    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name by which error
+    /// Like [`Config::load`], but uses only the variables if there is no file. Also returns the name by which error
     /// messages refer to the configuration.
     pub fn load_optional(path: Option<&Path>) -> Result<(Self, &Path), ConfigError> {
         let name = path.unwrap_or(Path::new("the environment"));
-        let file = match path {
+        let config = match path {
             Some(path) => Self::load(path)?,
             None => Self::parse_with(None, name, &Variables::from_environment())?,
         };
-        Ok((file, name))
+        Ok((config, name))
     }
 
     pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
@@ -161,27 +133,11 @@ impl ConfigFile {
         rename_data_folder(table.get_mut());
         overlay.apply(table.get_mut())?;
         quantities::convert(table.get_mut(), &mut digits).map_err(value_error)?;
-        let file = Self::from_table(table);
-        let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| file_error(error)))?;
-        let checked = web::normalize_domains(&mut file.node).and_then(|()| file.node.check());
-        let checked = checked.and_then(|()| file.https.check(&file.node));
-        let checked = checked.and_then(|()| file.bandwidth.check());
-        checked.map_err(value_error)?;
-        Ok(file)
-    }
-
-    fn from_table(mut table: Spanned<DeTable<'_>>) -> Result<Self, toml::de::Error> {
-        let sections = variables::section_names().filter_map(|name| table.get_mut().remove_entry(name));
-        let sections: DeTable<'_> = sections.collect();
-        let Sections { https, k2v, bandwidth } =
-            Sections::deserialize(Deserializer::from(Spanned::new(table.span(), sections)))?;
-        let node = Config::deserialize(Deserializer::from(table))?;
-        Ok(ConfigFile {
-            node,
-            https,
-            k2v,
-            bandwidth,
-        })
+        let explain = |error| overlay.explain(&error, has_file).unwrap_or_else(|| file_error(error));
+        let mut config = Config::deserialize(Deserializer::from(table)).map_err(explain)?;
+        web::normalize_domains(&mut config).map_err(value_error)?;
+        config.check().map_err(value_error)?;
+        Ok(config)
     }
 }
 

@@ -43,6 +43,10 @@ pub struct Generation {
     /// The first node's admin address. The other nodes use the following ports. If `None`, no admin address is
     /// configured.
     pub admin: Option<SocketAddr>,
+    /// The first node's K2V address. The other nodes use the following ports. If `None`, K2V is disabled.
+    pub k2v: Option<SocketAddr>,
+    /// The number of partitions. If `None`, it is the recommended one.
+    pub partitions: Option<u32>,
 }
 
 /// The parameters of a cluster whose nodes run on separate machines or containers. All nodes listen on the same ports.
@@ -56,6 +60,8 @@ pub struct HostsGeneration {
     pub s3: SocketAddr,
     /// Each node's listen address for peer connections.
     pub links: SocketAddr,
+    /// The number of partitions. If `None`, it is the recommended one.
+    pub partitions: Option<u32>,
 }
 
 /// The generated files and endpoints.
@@ -121,17 +127,6 @@ struct NodeAddresses {
 
 /// Writes the configurations, the cluster secret and the first access key, and creates the data directories.
 pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, GenerateError> {
-    generate_with(env, parameters, None, None)
-}
-
-/// Like [`generate`], with the K2V address of the first node. The other nodes use the following ports. The number of
-/// partitions defaults to the recommended one.
-pub fn generate_with(
-    env: &Env,
-    parameters: &Generation,
-    k2v: Option<SocketAddr>,
-    partitions: Option<u32>,
-) -> Result<Generated, GenerateError> {
     let s3 = consecutive_addresses(parameters.s3, parameters.nodes)?;
     let links = match parameters.links {
         Some(first) => consecutive_addresses(first, parameters.nodes)?,
@@ -143,7 +138,7 @@ pub fn generate_with(
     };
     let (mut admin, mut k2v) = (
         optional_addresses(parameters.admin)?.into_iter(),
-        optional_addresses(k2v)?.into_iter(),
+        optional_addresses(parameters.k2v)?.into_iter(),
     );
     let all_addresses = (1..).zip(s3.into_iter().zip(links));
     let all_addresses = all_addresses.map(|(number, (s3, links))| NodeAddresses {
@@ -154,25 +149,23 @@ pub fn generate_with(
         zone: format!("zone-{number}"),
         address: links.to_string(),
     });
-    write(env, &parameters.folder, endpoints, all_addresses.collect(), partitions)
+    write(
+        env,
+        &parameters.folder,
+        endpoints,
+        all_addresses.collect(),
+        parameters.partitions,
+    )
 }
 
 /// Like [`generate`], for nodes on separate machines. Each node's zone is named after its host.
 pub fn generate_for_hosts(env: &Env, parameters: &HostsGeneration) -> Result<Generated, GenerateError> {
-    generate_for_hosts_with(env, parameters, None)
-}
-
-/// Like [`generate_for_hosts`], with a number of partitions instead of the recommended one.
-pub fn generate_for_hosts_with(
-    env: &Env,
-    parameters: &HostsGeneration,
-    partitions: Option<u32>,
-) -> Result<Generated, GenerateError> {
     let HostsGeneration {
         hosts,
         folder: dir,
         s3,
         links,
+        partitions,
     } = parameters;
     let address_of = |host: &String, port: u16| match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
@@ -189,7 +182,7 @@ pub fn generate_for_hosts_with(
         zone: host.clone(),
         address: address_of(host, links.port()),
     });
-    write(env, dir, endpoints.collect(), all_addresses.collect(), partitions)
+    write(env, dir, endpoints.collect(), all_addresses.collect(), *partitions)
 }
 
 fn write(
@@ -325,7 +318,7 @@ mod tests {
     use trellis_link::PeerId;
 
     use super::*;
-    use crate::{AdminListen, Config, ConfigFile};
+    use crate::{AdminListen, Config};
 
     fn planned() -> impl Strategy<Value = PlannedNode> {
         let ports = [1..=u16::MAX, 1..=u16::MAX, 1..=u16::MAX];
@@ -348,9 +341,8 @@ mod tests {
         #[test]
         fn generated_configurations_match_their_nodes(nodes in vec(planned(), 1..12), power in 7..11_u32) {
             for node in &nodes {
-                let file = ConfigFile::parse(&config_text(node, &nodes, 1 << power), Path::new("/cluster/node.toml")).unwrap();
-                prop_assert_eq!(file.k2v.listen, node.addresses.k2v);
-                let config = file.node;
+                let config = Config::parse(&config_text(node, &nodes, 1 << power), Path::new("/cluster/node.toml")).unwrap();
+                prop_assert_eq!(config.k2v.listen, node.addresses.k2v);
                 prop_assert_eq!(config.initial_layout.partitions, 1 << power);
                 prop_assert_eq!(&config.data_folder, Path::new(&node.name));
                 prop_assert_eq!((config.s3.listen, config.links.listen), (node.addresses.s3, node.addresses.links));
@@ -370,6 +362,7 @@ mod tests {
             folder: home.path().join("cluster"),
             s3: "0.0.0.0:3900".parse().unwrap(),
             links: "0.0.0.0:3901".parse().unwrap(),
+            partitions: None,
         };
         let generated = generate_for_hosts(&env, &parameters).unwrap();
         assert_eq!(generated.endpoints[2], "http://[2001:db8::1]:3900");
@@ -392,6 +385,8 @@ mod tests {
             s3: "127.0.0.1:3900".parse().unwrap(),
             links: None,
             admin: Some("127.0.0.1:4000".parse().unwrap()),
+            k2v: None,
+            partitions: None,
         };
         let generated = generate(&env, &parameters).unwrap();
         assert_eq!(generated.endpoints[3], "http://127.0.0.1:3903");

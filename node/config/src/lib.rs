@@ -52,12 +52,12 @@ pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
 pub use encryption::{DefaultEncryption, EncryptionConfig};
 pub use error::ConfigError;
 pub(crate) use error::{BadValue, bad_value};
-pub use file::{BandwidthConfig, ConfigFile, HttpsConfig, K2vConfig};
+pub use file::{BandwidthConfig, HttpsConfig, K2vConfig};
 pub(crate) use generate::random_key;
 pub use generate::{
-    GenerateError, Generated, Generation, HostsGeneration, generate, generate_for_hosts, write_cluster_secret,
+    GenerateError, Generated, Generation, HostsGeneration, K2V_ENDPOINTS_FILE, generate, generate_for_hosts,
+    write_cluster_secret,
 };
-pub use generate::{K2V_ENDPOINTS_FILE, generate_for_hosts_with, generate_with};
 pub use initial_layout::{InitialLayout, LayoutNode};
 pub use listen::{NotAnAddress, parse_listen};
 pub use redundancy::{NotARedundancy, Redundancy};
@@ -90,6 +90,12 @@ pub struct Config {
     /// The S3 server.
     #[serde(default)]
     pub s3: S3Config,
+    /// The additional S3 listener for TLS.
+    #[serde(default)]
+    pub https: HttpsConfig,
+    /// The K2V API.
+    #[serde(default)]
+    pub k2v: K2vConfig,
     /// Server-side encryption.
     #[serde(default)]
     pub encryption: EncryptionConfig,
@@ -111,6 +117,9 @@ pub struct Config {
     /// Connections between nodes.
     #[serde(default)]
     pub links: LinksConfig,
+    /// The use of bandwidth between nodes.
+    #[serde(default)]
+    pub bandwidth: BandwidthConfig,
     /// Logging.
     #[serde(default)]
     pub log: LogConfig,
@@ -210,21 +219,11 @@ pub struct LogConfig {
 
 impl Config {
     /// The directories whose disks provide the node's capacity.
-    #[doc(hidden)]
     pub fn disks(&self) -> Vec<&Path> {
         match self.block_folder.as_slice() {
             [] => vec![&self.data_folder],
             dirs => dirs.iter().map(|dir| dir.path.as_path()).collect(),
         }
-    }
-
-    /// Reads and validates a configuration, as [`ConfigFile::load`] does.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        ConfigFile::load(path).map(|file| file.node)
-    }
-
-    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        ConfigFile::parse(text, path).map(|file| file.node)
     }
 
     fn resolve_paths(&mut self, dir: &Path) {
@@ -283,7 +282,9 @@ impl Config {
             let problem = format!("{address:?} is not host:port, such as \"garden.example.org:3901\"");
             return Err(bad_value("links.advertise", problem));
         }
-        self.initial_layout.layout().map(|_| ())
+        self.initial_layout.layout()?;
+        self.https.check(self)?;
+        self.bandwidth.check()
     }
 
     /// Loads the cluster secret from its file or variable. `path` is the configuration file, for error messages.
@@ -322,6 +323,7 @@ impl Config {
         Settings {
             limits: self.limits.clone(),
             timing: self.links.timing,
+            bandwidth: self.bandwidth.clone(),
             rows: self.storage.clone(),
             block_folders: self.block_folder.clone(),
             blocks: self.blocks.clone(),

@@ -7,6 +7,8 @@ use trellis_link::Timing;
 use trellis_s3api::front::S3ServerConfig;
 use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
 
+use crate::BandwidthConfig;
+
 /// A node's settings, other than its identity and addresses.
 #[derive(Clone, Default)]
 pub struct Settings {
@@ -14,6 +16,8 @@ pub struct Settings {
     pub limits: Limits,
     /// Timeouts and intervals of peer connections.
     pub timing: Timing,
+    /// The use of bandwidth between nodes.
+    pub bandwidth: BandwidthConfig,
     /// The row store. Its free-space reserve also applies to the disks for blocks.
     pub rows: RowsConfig,
     /// The directories for blocks. If empty, blocks are stored in the data directory.

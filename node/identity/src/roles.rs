@@ -84,7 +84,6 @@ pub struct NewRole {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportedRole {
     /// The ID of the role: `TR` and 18 upper-case hexadecimal digits. It must never have been used in this cluster.
     pub id: String,

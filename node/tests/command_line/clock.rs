@@ -48,8 +48,10 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
     };
     let options = DevOptions {
         nodes: None,
+        partitions: None,
         data: home.path().to_owned(),
         s3: "127.0.0.1:0".parse().unwrap(),
+        k2v: None,
         website: None,
         admin: None,
         tls: false,

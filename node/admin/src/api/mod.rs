@@ -107,7 +107,7 @@ pub(crate) async fn route(
             &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
         (Method::GET, ["v1", "listeners"]) => Ok(to_json(&listeners(context))),
-        (Method::GET, ["v1", "endpoints"]) => Ok(to_json(&context.endpoints()?)),
+        (Method::GET, ["v1", "endpoints"]) => Ok(to_json(context.endpoints())),
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
         (Method::POST, ["v1", "nodes"]) => connect(context, parse_body(body)?),
         (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, parse_body(body)?).await?)),

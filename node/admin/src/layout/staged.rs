@@ -232,18 +232,6 @@ impl Staged {
         Ok(())
     }
 
-    /// The released name of [`Self::stage`].
-    #[doc(hidden)]
-    pub fn take(
-        &mut self,
-        newest: &Layout,
-        node_names: &BTreeSet<NodeName>,
-        lost: &BTreeSet<NodeId>,
-        change: Change,
-    ) -> Result<(), StagedError> {
-        self.stage(newest, node_names, lost, change)
-    }
-
     /// Assigns the zone, role and tags of `old` to `new`, and removes `old`. The replacement of a witness is a witness.
     fn replace(&mut self, newest: &Layout, old: NodeName, new: NodeName) -> Result<(), StagedError> {
         let Some((zone, role, tags)) = self.current_assignment(newest, &old) else {
@@ -354,12 +342,6 @@ impl Staged {
             requirements.replication_factor = factor;
         }
         requirements
-    }
-
-    /// The released name of [`Self::requirements`].
-    #[doc(hidden)]
-    pub fn wanted(&self, newest: &Layout) -> LayoutRequirements {
-        self.requirements(newest)
     }
 
     /// Reports the staged changes that differ from the newest layout.

@@ -227,12 +227,6 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         members.filter(|member| member.role.stores() && !(self.is_reachable)(member))
     }
 
-    /// The released name of [`Self::unreachable_nodes`].
-    #[doc(hidden)]
-    pub fn absent<'l>(&'l self, layout: &'l Layout) -> impl Iterator<Item = &'l Member> {
-        self.unreachable_nodes(layout)
-    }
-
     /// The number of row partitions that would have no reachable majority in `next`.
     pub fn partitions_without_quorum(&self, next: &Layout) -> usize {
         let knowledge = Knowledge::of(next.clone());
@@ -243,11 +237,5 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
             sets.verdict(vote) != Verdict::Reached
         };
         next.row_partitions().filter(has_no_quorum).count()
-    }
-
-    /// The released name of [`Self::partitions_without_quorum`].
-    #[doc(hidden)]
-    pub fn out_of_reach(&self, next: &Layout) -> usize {
-        self.partitions_without_quorum(next)
     }
 }

@@ -84,6 +84,12 @@ pub struct NodeComponents {
     pub console: Option<String>,
     /// The URL of the S3 endpoint.
     pub s3: String,
+    /// The settings for a client on the node's machine.
+    pub endpoints: Endpoints,
+    /// The URL of a website, with `{bucket}` in place of the bucket's name. `None` if the node serves no websites.
+    pub website_url: Option<String>,
+    /// The TLS certificates, if there are any.
+    pub certificates: Option<Certificates>,
 }
 
 /// The directories of the row store, whose sizes the status reports.
@@ -115,10 +121,6 @@ pub struct AdminContext {
 struct Inner {
     components: NodeComponents,
     identity: Identity,
-    /// The URL of a website, with `{bucket}` in place of the bucket's name. `None` if the node serves no websites.
-    website_url: Option<String>,
-    endpoints: Mutex<Option<Endpoints>>,
-    certificates: Option<Certificates>,
     /// The cached quorums, and the layout knowledge from which they were computed.
     quorums: Mutex<Option<(Arc<LayoutSnapshot>, Arc<Quorums>)>>,
     started: Duration,
@@ -141,20 +143,8 @@ struct Inner {
 impl AdminContext {
     /// Creates the context of a node that is starting now.
     pub fn new(components: NodeComponents) -> Self {
-        Self::with_ports(components, None, None)
-    }
-
-    /// Like [`AdminContext::new`], for a node that may serve websites or use TLS.
-    pub fn with_ports(
-        components: NodeComponents,
-        website_url: Option<String>,
-        certificates: Option<Certificates>,
-    ) -> Self {
         let inner = Inner {
             identity: Identity::new(components.store.clone()),
-            website_url,
-            endpoints: Mutex::new(None),
-            certificates,
             quorums: Mutex::new(None),
             started: components.env.clock.monotonic(),
             stage: watch::Sender::new(Stage::Starting),
@@ -179,7 +169,6 @@ impl AdminContext {
     }
 
     /// The roles and identity providers.
-    #[doc(hidden)]
     pub fn identity(&self) -> &Identity {
         &self.inner.identity
     }
@@ -191,12 +180,12 @@ impl AdminContext {
 
     /// The URL at which this node serves the website of a bucket, if it serves websites.
     pub fn website_url(&self, bucket: &str) -> Option<String> {
-        Some(self.inner.website_url.as_ref()?.replace("{bucket}", bucket))
+        Some(self.inner.components.website_url.as_ref()?.replace("{bucket}", bucket))
     }
 
     /// The certificates of this node's ports, if they use TLS.
     pub fn certificates(&self) -> Option<&Certificates> {
-        self.inner.certificates.as_ref()
+        self.inner.components.certificates.as_ref()
     }
 
     /// The identity of this node.
@@ -224,19 +213,12 @@ impl AdminContext {
         &self.inner.components.data_folder
     }
 
-    /// The released name of [`Self::data_dir`].
-    #[doc(hidden)]
-    pub fn data_folder(&self) -> &Path {
-        self.data_dir()
-    }
-
     /// Locks the file of staged layout changes.
     pub(crate) fn lock_staged_changes(&self) -> MutexGuard<'_, ()> {
         self.inner.staging.lock()
     }
 
     /// Sets the variables of a container that the status compares with the node's state.
-    #[doc(hidden)]
     pub fn set_setup_variables(&self, variables: SetupVariables) {
         *self.inner.setup_variables.lock() = variables;
     }

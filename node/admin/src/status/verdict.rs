@@ -135,7 +135,6 @@ impl Verdict {
 
 impl Assessment {
     /// Whether the cluster waits for `trellis layout adopt`.
-    #[doc(hidden)]
     pub fn needs_adoption(&self) -> bool {
         (self.problems.iter()).any(|problem| problem.code == ProblemCode::AdoptionNeeded)
     }

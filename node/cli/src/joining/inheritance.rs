@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use trellis_config::ConfigFile;
+use trellis_config::Config;
 use trellis_config::shared::{SharedSettings, differences};
 
 use crate::CliResult;
@@ -19,7 +19,7 @@ pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path, messages: 
         messages.warnings.push(NOT_INHERITED.to_owned());
         return Ok(());
     };
-    let file = ConfigFile::load(config)?;
+    let config = Config::load(config)?;
     let keys = cluster.custom_keys();
     if !keys.is_empty() {
         messages.results.push(format!(
@@ -27,10 +27,7 @@ pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path, messages: 
             keys.join(", ")
         ));
     }
-    let (own, theirs) = (
-        SharedSettings::of(&file.node, &file.bandwidth).summary(),
-        cluster.summary(),
-    );
+    let (own, theirs) = (SharedSettings::of(&config).summary(), cluster.summary());
     for difference in differences(&[("the inviting node", &theirs), ("this node", &own)]) {
         messages.warnings.push(difference.describe(|node| (*node).to_owned()));
     }

@@ -14,7 +14,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
 use trellis_config::membership::Hint;
 use trellis_config::membership::joining::{
-    Installation, Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node, settings_in_reply,
+    Installation, Invitation, JoinReply, JoinRequest, create_node, open_or_create_node, settings_in_reply,
 };
 use trellis_config::variables::{JOIN, Variables, invalid};
 use trellis_env::{Env, boxed};
@@ -150,7 +150,7 @@ impl Join {
         };
         // Once the configuration exists, a restart runs `trellis server` instead of this command.
         request.save(&installation.data)?;
-        create_node_with(&installation, &setup, &welcome, secret.as_ref())
+        create_node(&installation, &setup, &welcome, secret.as_ref())
             .inspect_err(|_| drop(PendingJoin::remove(&installation.data)))?;
         audit::record(
             &installation.data,

@@ -19,7 +19,7 @@ use clap::Args;
 use tokio::runtime::Runtime;
 use trellis_admin::{Client, HealthState, Status};
 use trellis_cluster::folder::disk_size;
-use trellis_config::ConfigFile;
+use trellis_config::Config;
 use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, open_or_create_node};
 use trellis_config::variables::{DATA_DIR, Variables, invalid};
 use trellis_env::Env;
@@ -198,8 +198,7 @@ impl MachineOptions {
                 result
             });
         }
-        let file = ConfigFile::load(&installation.config)?;
-        let config = &file.node;
+        let config = Config::load(&installation.config)?;
         // By default, the log must not bury the output of the command.
         let has_filter = Variables::from_environment().is_set("TRELLIS_LOG_FILTER");
         let filter = if has_filter { &config.log.filter } else { QUIET_FILTER };
@@ -207,7 +206,7 @@ impl MachineOptions {
         runtime.block_on(async {
             let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
             let env = Env::real();
-            let start = server::start_file(&env, &file, &installation.config);
+            let start = server::start(&env, &config, &installation.config);
             let Some(started) = signals.run_until_signal(start).await else {
                 return Ok(());
             };

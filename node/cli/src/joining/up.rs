@@ -7,9 +7,7 @@ use clap::Args;
 use serde_json::json;
 use trellis_admin::{InvitationResponse, NewInvitation, Status};
 use trellis_cluster::folder::has_run;
-use trellis_config::membership::joining::{
-    CREDENTIALS_FILE, Installation, Invitation, create_cluster_with, own_address,
-};
+use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, Invitation, create_cluster, own_address};
 use trellis_config::partitions;
 use trellis_env::Env;
 
@@ -77,7 +75,7 @@ impl Up {
         if self.provisional && is_new {
             Provisional::create(&env, &installation.data)?;
         }
-        create_cluster_with(&env, &installation, &setup, &node, &address, partitions)?;
+        create_cluster(&env, &installation, &setup, &node, &address, partitions)?;
         audit::record(&installation.data, "up", json!({ "zone": node.zone, "is_new": is_new }));
         if !is_new {
             messages.results.push(format!(

@@ -93,8 +93,10 @@ impl Dev {
         let data_dir = data_dir.map_or_else(default_data, Ok)?;
         let options = DevOptions {
             nodes: self.nodes,
+            partitions: self.partitions,
             data: std::path::absolute(data_dir)?,
             s3: self.s3,
+            k2v: self.k2v,
             website: self.website,
             admin: self.admin,
             tls: self.tls,
@@ -110,15 +112,15 @@ impl Dev {
             max_bytes: TRACE_MAX_BYTES,
             percent: self.trace_percent,
         });
-        runtime()?.block_on(serve(options, self.k2v, self.partitions, settings))
+        runtime()?.block_on(serve(options, settings))
     }
 }
 
 #[boxed(?Send)]
-async fn serve(options: DevOptions, k2v: Option<SocketAddr>, partitions: Option<u32>, settings: Settings) -> CliResult {
+async fn serve(options: DevOptions, settings: Settings) -> CliResult {
     let mut signals = Signals::listen()?;
     let env = Env::real();
-    let start = DevCluster::start_with(&env, &options, k2v, partitions, &settings);
+    let start = DevCluster::start(&env, &options, &settings);
     let Some(started) = signals.run_until_signal(start).await else {
         return Ok(());
     };

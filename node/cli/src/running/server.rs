@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap::Args;
 use trellis_admin::SetupVariables;
-use trellis_config::ConfigFile;
+use trellis_config::Config;
 use trellis_env::{Env, boxed};
 
 use super::reload::Reloads;
@@ -56,9 +56,9 @@ impl Server {
     }
 
     /// Reads the configuration, and starts the log that it specifies.
-    pub(crate) fn load(&self) -> Result<(ConfigFile, &Path), Box<dyn Error + Send + Sync>> {
-        let (config, path) = ConfigFile::load_optional(self.config_path())?;
-        self.log.start(&config.node.log.filter, config.node.log.format)?;
+    pub(crate) fn load(&self) -> Result<(Config, &Path), Box<dyn Error + Send + Sync>> {
+        let (config, path) = Config::load_optional(self.config_path())?;
+        self.log.start(&config.log.filter, config.log.format)?;
         Ok((config, path))
     }
 }
@@ -68,18 +68,18 @@ impl Server {
 pub(crate) async fn serve(
     mut signals: Signals,
     reloads: Reloads,
-    config: ConfigFile,
+    config: Config,
     path: &Path,
     setup: SetupVariables,
 ) -> CliResult {
     let env = Env::real();
-    let start = server::start_file(&env, &config, path);
+    let start = server::start(&env, &config, path);
     let Some(started) = signals.run_until_signal(start).await else {
         return Ok(());
     };
     let node = started?;
     node.admin_context().set_setup_variables(setup);
-    first_start::report_removed_variables(&env, node.store(), &config.node, path);
+    first_start::report_removed_variables(&env, node.store(), &config, path);
     reloads.apply_to(&env, &node);
     signals.wait_then_stop(node.failure(), node.stop()).await
 }

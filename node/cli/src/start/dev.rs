@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, check_no_node};
 use trellis_config::membership::Hint;
+use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::variables::Variables;
 use trellis_config::{ADMIN_PORT, AdminListen, ConfigError, K2V_ENDPOINTS_FILE, credentials, partitions};
 use trellis_env::secret_file::{self, SecretFileError};
@@ -56,10 +57,14 @@ const ENDPOINTS_FILE: &str = "endpoints.txt";
 pub struct DevOptions {
     /// The number of nodes. `None` keeps the existing number, which is 1 for a new cluster.
     pub nodes: Option<u16>,
+    /// The number of partitions. `None` keeps the existing number, or selects the default for a new cluster.
+    pub partitions: Option<u32>,
     /// The directory for all data.
     pub data: PathBuf,
     /// The S3 address of the first node. The other nodes use the following ports.
     pub s3: SocketAddr,
+    /// The K2V address of the first node. `None` selects the default.
+    pub k2v: Option<SocketAddr>,
     /// The website address of the first node, if websites are served.
     pub website: Option<SocketAddr>,
     /// The console address of the first node. `None` selects the default port if S3 uses its default port, and
@@ -157,25 +162,13 @@ pub struct DevCluster {
 impl DevCluster {
     /// Starts all nodes. The first start generates the node keys, the cluster secret and an access key.
     pub async fn start(env: &Env, options: &DevOptions, settings: &Settings) -> Result<Self, DevError> {
-        Self::start_with(env, options, None, None, settings).await
-    }
-
-    /// Like [`DevCluster::start`], with the K2V address of the first node and the number of partitions instead of the
-    /// defaults.
-    pub async fn start_with(
-        env: &Env,
-        options: &DevOptions,
-        k2v: Option<SocketAddr>,
-        partitions: Option<u32>,
-        settings: &Settings,
-    ) -> Result<Self, DevError> {
         let variables = Variables::from_environment();
         let warnings = doubtful_variables::check(&variables, &options.data.join("node-1"))?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let first_start = FirstStart::from_variables(&variables)?;
         let data_dirs = open_data_dirs(env, options)?;
         let cluster_secret = cluster_secret(env, &options.data, &data_dirs)?;
-        let partitions = partition_count(&options.data, partitions, data_dirs.len())?;
+        let partitions = partition_count(&options.data, options.partitions, data_dirs.len())?;
         let layout = layout(&data_dirs, partitions)?;
         let files = options.tls.then(|| certificate(&options.data)).transpose()?;
         let authority = files.as_ref().map(|files| files.certificate.clone());
@@ -192,7 +185,7 @@ impl DevCluster {
             .map(|listener| format!("{scheme}://BUCKET.{domain}:{}", local_address(listener).port()));
         let (peer_listeners, s3_listeners) = listen_all(options.s3, data_dirs.len()).await?;
         let admin = listen_for_admin(options).await?;
-        let k2v = listen_for_k2v(options.s3, k2v, data_dirs.len()).await?;
+        let k2v = listen_for_k2v(options.s3, options.k2v, data_dirs.len()).await?;
         let k2v_endpoints = k2v.iter().map(|listener| url(scheme, listener)).collect();
         let mut admin = admin.map(|listener| AdminPort::new(listener, certificates.clone()));
         let console = admin.as_ref().map(|admin| admin.url.clone());
@@ -219,6 +212,8 @@ impl DevCluster {
                 link: peer_listener,
                 s3: Ports {
                     s3: Port::new(s3, certificates.clone()),
+                    https: None,
+                    k2v: Some(Port::new(k2v, certificates.clone())),
                     websites: websites
                         .take()
                         .map(|listener| Port::new(listener, certificates.clone())),
@@ -228,9 +223,10 @@ impl DevCluster {
                 },
                 metrics: None,
                 settings: settings.clone(),
+                shared_settings: SharedSettings::of_runtime(settings),
+                listen_addresses: ListenAddresses::default(),
             };
-            let k2v = Port::new(k2v, certificates.clone());
-            nodes.push(Node::start_with_k2v(env, setup, Some(k2v))?);
+            nodes.push(Node::start(env, setup)?);
         }
         let cluster = DevCluster {
             nodes,

@@ -90,6 +90,10 @@ fn probe_result(is_serving: bool, report: &impl Serialize) -> Health {
 pub struct Ports {
     /// The S3 listener.
     pub s3: Port,
+    /// The additional S3 listener for TLS, if there is one.
+    pub https: Option<Port>,
+    /// The K2V listener, if there is one.
+    pub k2v: Option<Port>,
     /// The website listener, if there is one.
     pub websites: Option<Port>,
     /// The listener for the console and the admin API, if there is one.
@@ -101,6 +105,15 @@ pub struct Ports {
 }
 
 impl Ports {
+    /// The settings for a client on this machine.
+    pub(crate) fn endpoints(&self, region: &str) -> Endpoints {
+        Endpoints {
+            s3: plain_url(&self.s3),
+            k2v: self.k2v.as_ref().map(plain_url),
+            region: region.to_owned(),
+        }
+    }
+
     /// The URL of a bucket's website, with `{bucket}` in place of its name. `None` if websites are not served.
     pub(crate) fn website_url(&self) -> Option<String> {
         let listener = self.websites.as_ref()?.url();
@@ -114,13 +127,6 @@ impl Ports {
         let domain = self.domain.as_deref().unwrap_or(local);
         Some(format!("{scheme}://{{bucket}}.{domain}{port}/"))
     }
-}
-
-/// The optional listeners that are not in [`Ports`], which programs construct and which therefore cannot gain fields.
-pub(crate) struct ExtraPorts {
-    /// The second S3 listener.
-    pub(crate) https: Option<Port>,
-    pub(crate) k2v: Option<Port>,
 }
 
 /// The port of the console and the admin API.
@@ -166,19 +172,6 @@ pub(crate) fn local_address(listener: &TcpListener) -> SocketAddr {
     listener.local_addr().expect("a listening socket has an address")
 }
 
-/// Only S3, over plain HTTP.
-impl From<TcpListener> for Ports {
-    fn from(s3: TcpListener) -> Ports {
-        Ports {
-            s3: s3.into(),
-            websites: None,
-            admin: None,
-            domain: None,
-            certificates: None,
-        }
-    }
-}
-
 /// A handle to the task that serves all client listeners.
 pub(crate) struct ServerTask {
     serving: JoinHandle<()>,
@@ -205,14 +198,8 @@ pub(crate) fn open(
     config: S3ServerConfig,
     context: &AdminContext,
     ports: Ports,
-    ExtraPorts { https, k2v }: ExtraPorts,
     stop: CancellationToken,
 ) -> ServerTask {
-    context.set_endpoints(Endpoints {
-        s3: plain_url(&ports.s3),
-        k2v: k2v.as_ref().map(plain_url),
-        region: config.reported_region().to_owned(),
-    });
     let clock = config.clock.clone();
     let pages = AdminPages::new(context.clone());
     let probe_context = context.clone();
@@ -235,12 +222,12 @@ pub(crate) fn open(
                 let _ = stop_signal.run_until_cancelled(certificates.watch(|| clock())).await;
             }
         };
-        let s3_ports = [ports.s3].into_iter().chain(https).collect();
+        let s3_ports = [ports.s3].into_iter().chain(ports.https).collect();
         let website_ports = ports.websites.into_iter().collect();
         let admin = ports.admin.into_iter().map(|admin| admin.port).collect();
         tokio::join!(
             server.serve_ports(s3_ports, stop_signal.cancelled()),
-            server.serve_k2v(k2v.into_iter().collect(), stop_signal.cancelled()),
+            server.serve_k2v(ports.k2v.into_iter().collect(), stop_signal.cancelled()),
             websites.serve(website_ports, stop_signal.cancelled()),
             portal.serve_with_k2v(admin, stop_signal.cancelled()),
             watch_certificates

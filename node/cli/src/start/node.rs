@@ -14,7 +14,6 @@ use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_rows};
 use trellis_cluster::peers::active_layouts::needed_by_layouts;
 use trellis_cluster::trace::{TraceFiles, TraceSettings};
 use trellis_cluster::{self as cluster, Coordinator, LayoutsError, PeerLogs, ReplicaService};
-use trellis_config::BandwidthConfig;
 use trellis_config::membership::discovery::Announcer;
 use trellis_config::membership::joining::Invitations;
 use trellis_config::membership::{Hint, Membership, MembershipConfig};
@@ -23,7 +22,6 @@ use trellis_env::advice::advice;
 use trellis_env::{Boxed, Env, audit, seeded};
 use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
 use trellis_s3api::budget;
-use trellis_s3api::port::Port;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::NodeId;
@@ -36,7 +34,7 @@ pub use super::listening::listen;
 use super::provisional::Provisional;
 use super::secret_check::check_fingerprint;
 use super::{keychain_restore, listening};
-use crate::start::front::{self, ExtraPorts, Ports, ServerTask};
+use crate::start::front::{self, Ports, ServerTask};
 pub use trellis_admin::metrics::MetricsPort;
 pub use trellis_config::settings::Settings;
 
@@ -63,6 +61,10 @@ pub struct Setup {
     pub metrics: Option<MetricsPort>,
     /// The limits and other settings.
     pub settings: Settings,
+    /// The settings that new nodes inherit, and that peers compare.
+    pub shared_settings: SharedSettings,
+    /// The listen addresses that peers remember for this node's replacement.
+    pub listen_addresses: ListenAddresses,
 }
 
 /// Why a node did not start. Its stored data is unchanged.
@@ -138,23 +140,6 @@ impl Node {
     /// Opens the node's storage and starts serving. The node reports itself as not ready until [`Node::mark_ready`] is
     /// called.
     pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
-        Self::start_with_k2v(env, setup, None)
-    }
-
-    /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
-    pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
-        let shared = (SharedSettings::of_runtime(&setup.settings), ListenAddresses::default());
-        let extra_ports = ExtraPorts { https: None, k2v };
-        Self::start_with(env, setup, extra_ports, &BandwidthConfig::default(), shared)
-    }
-
-    pub(crate) fn start_with(
-        env: &Env,
-        setup: Setup,
-        extra_ports: ExtraPorts,
-        bandwidth: &BandwidthConfig,
-        (shared_settings, listeners): (SharedSettings, ListenAddresses),
-    ) -> Result<Self, StartError> {
         let Setup {
             folder: data_dir,
             layout,
@@ -165,6 +150,8 @@ impl Node {
             s3: ports,
             metrics,
             mut settings,
+            shared_settings,
+            listen_addresses,
         } = setup;
         seeded::log_selected_bug();
         let name = data_dir.name();
@@ -214,6 +201,7 @@ impl Node {
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;
+        let bandwidth = &settings.bandwidth;
         builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
         let disk_percent = u8::try_from(bandwidth.background_disk_percent).unwrap_or(u8::MAX);
         builder.replica().repairs().disk_share.configure(disk_percent);
@@ -249,19 +237,19 @@ impl Node {
             advertise,
             configured: addresses,
             file: data_dir.contacts(),
+            shared_settings,
+            listen_addresses,
         };
         let membership = Membership::open(env.clone(), membership_config);
-        membership.set_settings(shared_settings, listeners);
         let data_path = storage_dir.path().to_owned();
         let invitations = Invitations::open(
             env.clone(),
             data_path,
             name,
-            cluster_secret.clone(),
+            keychain.clone(),
             region,
             builder.replica().layouts().clone(),
         );
-        invitations.use_keychain(keychain.clone());
         let attach = |service: ReplicaService| {
             let config = MeshConfig {
                 env: env.clone(),
@@ -330,9 +318,12 @@ impl Node {
             console: ports.admin.as_ref().map(|admin| admin.url.clone()),
             s3: settings
                 .public_url
-                .unwrap_or_else(|| extra_ports.https.as_ref().unwrap_or(&ports.s3).url()),
+                .unwrap_or_else(|| ports.https.as_ref().unwrap_or(&ports.s3).url()),
+            endpoints: ports.endpoints(settings.front.reported_region()),
+            website_url: ports.website_url(),
+            certificates: ports.certificates.clone(),
         };
-        let context = AdminContext::with_ports(components, ports.website_url(), ports.certificates.clone());
+        let context = AdminContext::new(components);
         spawn_worker(env, "warnings", &stop, admin::log_warnings(context.clone()));
         spawn_worker(env, "notify", &stop, admin::notify::run(context.clone()));
         spawn_worker(env, "join", &stop, admin::layout::join::run(context.clone()));
@@ -345,7 +336,7 @@ impl Node {
         }
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
         let front = front::configure(settings.front, env, &context, request_metrics);
-        let server = front::open(store, front, &context, ports, extra_ports, stop.child_token());
+        let server = front::open(store, front, &context, ports, stop.child_token());
         Ok(Node {
             context,
             mesh,
@@ -369,21 +360,9 @@ impl Node {
         &self.context
     }
 
-    /// The released name of [`Self::admin_context`].
-    #[doc(hidden)]
-    pub fn observer(&self) -> &AdminContext {
-        self.admin_context()
-    }
-
     /// Marks the node as ready. From now on, `/health` reports the health of the cluster.
     pub fn mark_ready(&self) {
         self.context.enter_serving();
-    }
-
-    /// The released name of [`Self::mark_ready`].
-    #[doc(hidden)]
-    pub fn serving(&self) {
-        self.mark_ready();
     }
 
     /// Waits until the row store has failed. The node then serves nothing until it is restarted.

@@ -25,9 +25,6 @@ use super::server::ServerError;
 use super::{doubtful_variables, memory_limit};
 use crate::start::node::{StartError, check};
 
-#[doc(hidden)]
-pub use self::{PreflightReport as Fit, check_for_corruption as look_into_rows, run as look};
-
 /// The maximum amount of row data that is read to check for corruption.
 const ROWS_READ_MAX_BYTES: u64 = 1 << 30;
 

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use trellis_cluster::folder::{FolderError, NodeFolder};
 use trellis_config::Config;
 use trellis_config::membership::{Membership, MembershipConfig};
+use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_env::Env;
 use trellis_env::secret_file::SecretFileError;
 use trellis_link::{Keychain, handshake};
@@ -39,6 +40,8 @@ pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
         advertise: None,
         configured: config.initial_layout.addresses(),
         file: data_dir.contacts(),
+        shared_settings: SharedSettings::of(config),
+        listen_addresses: ListenAddresses::of(config),
     };
     let peers = Membership::open(env.clone(), membership_config).peers();
     let keychain = Keychain::in_memory(&configured);

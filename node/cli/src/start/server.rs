@@ -7,16 +7,14 @@ use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
-use trellis_config::{
-    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, HttpsConfig, K2vConfig, stored_layout,
-};
+use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, stored_layout};
 use trellis_env::{Boxed, Env, audit};
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
 
 use super::first_start::FirstStart;
 use super::{peer_listener, preflight, secret_catch_up};
-use crate::start::front::{AdminPort, ExtraPorts, Ports};
+use crate::start::front::{AdminPort, Ports};
 use crate::start::node::{Node, Setup, StartError, listen};
 
 /// Why the node did not start.
@@ -48,22 +46,13 @@ pub struct Listeners {
 impl Listeners {
     /// Listens on every address that `config` names.
     pub async fn open(config: &Config) -> Result<Self, StartError> {
-        Self::open_with_k2v(config, &K2vConfig::default()).await
-    }
-
-    /// Also listens on the K2V address, if there is one.
-    pub async fn open_with_k2v(config: &Config, k2v: &K2vConfig) -> Result<Self, StartError> {
-        Self::open_all(config, k2v, &HttpsConfig::default()).await
-    }
-
-    pub(crate) async fn open_all(config: &Config, k2v: &K2vConfig, https: &HttpsConfig) -> Result<Self, StartError> {
         Ok(Listeners {
             s3: listen(config.s3.listen, "S3").await?,
             websites: match config.website.listen {
                 Some(address) => Some(listen(address, "websites").await?),
                 None => None,
             },
-            k2v: match k2v.listen {
+            k2v: match config.k2v.listen {
                 Some(address) => Some(listen(address, "K2V").await?),
                 None => None,
             },
@@ -72,7 +61,7 @@ impl Listeners {
                 Some(address) => Some(listen(address, "Prometheus").await?),
                 None => None,
             },
-            https: match https.listen {
+            https: match config.https.listen {
                 Some(address) => Some(listen(address, "HTTPS").await?),
                 None => None,
             },
@@ -115,36 +104,7 @@ async fn listen_for_admin(config: &Config) -> Result<Option<TcpListener>, StartE
 /// Starts the node that `config`, read from `path`, describes. It becomes ready once the first access key and its
 /// buckets exist, if any are configured.
 pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, ServerError> {
-    start_with_k2v(env, config, &K2vConfig::default(), path).await
-}
-
-/// Like [`start`], and also serves the K2V API if it is configured.
-pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &Path) -> Result<Node, ServerError> {
-    start_with(
-        env,
-        config,
-        k2v,
-        &HttpsConfig::default(),
-        &BandwidthConfig::default(),
-        path,
-    )
-    .await
-}
-
-/// Like [`start`], with all sections of a configuration file.
-pub async fn start_file(env: &Env, file: &ConfigFile, path: &Path) -> Result<Node, ServerError> {
-    start_with(env, &file.node, &file.k2v, &file.https, &file.bandwidth, path).await
-}
-
-async fn start_with(
-    env: &Env,
-    config: &Config,
-    k2v: &K2vConfig,
-    https: &HttpsConfig,
-    bandwidth: &BandwidthConfig,
-    path: &Path,
-) -> Result<Node, ServerError> {
-    let error = match try_start(env, config, k2v, https, bandwidth, path).await {
+    let error = match try_start(env, config, path).await {
         Err(ServerError::Start(StartError::Folder(error))) if secret_catch_up::may_resolve(&error) => {
             ServerError::Start(StartError::Folder(error))
         }
@@ -152,30 +112,23 @@ async fn start_with(
     };
     secret_catch_up::run(env, config, path).await.ok_or(error)?;
     tracing::info!("the cluster secret was rotated while this node was offline; a peer has sent the earlier secrets");
-    try_start(env, config, k2v, https, bandwidth, path).await
+    try_start(env, config, path).await
 }
 
-async fn try_start(
-    env: &Env,
-    config: &Config,
-    k2v: &K2vConfig,
-    https: &HttpsConfig,
-    bandwidth: &BandwidthConfig,
-    path: &Path,
-) -> Result<Node, ServerError> {
+async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, ServerError> {
     let report = preflight::run(env.clock.wall_us(), config, path)?;
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let first_start = FirstStart::of(config, path)?;
     let data_dir = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
     let Listeners {
         s3,
-        https: https_listener,
+        https,
         websites,
-        k2v: k2v_listener,
+        k2v,
         link,
         metrics,
         admin,
-    } = Listeners::open_all(config, k2v, https).await?;
+    } = Listeners::open(config).await?;
     if report.beginning == FirstLayoutState::Corrected {
         let corrected = data_dir.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
@@ -185,10 +138,6 @@ async fn try_start(
     let peer_address = link.local_addr().unwrap_or(config.links.listen);
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
-    let extra_ports = ExtraPorts {
-        https: https_listener.map(|listener| Port::new(listener, report.certificates.clone())),
-        k2v: k2v_listener.map(|listener| Port::new(listener, report.certificates.clone())),
-    };
     let setup = Setup {
         folder: data_dir,
         layout: report.layout,
@@ -202,25 +151,28 @@ async fn try_start(
         }),
         s3: Ports {
             s3: Port::new(s3, report.certificates.clone()),
+            https: https.map(|listener| Port::new(listener, report.certificates.clone())),
+            k2v: k2v.map(|listener| Port::new(listener, report.certificates.clone())),
             websites: websites.map(|listener| Port::new(listener, report.certificates.clone())),
             admin,
             domain: config.website.domain.clone(),
             certificates: report.certificates,
         },
         settings: config.settings(),
+        shared_settings: SharedSettings::of(config),
+        listen_addresses: ListenAddresses::of(config),
     };
-    let shared = (SharedSettings::of(config, bandwidth), ListenAddresses::of(config, k2v));
-    let node = Node::start_with(env, setup, extra_ports, bandwidth, shared)?;
+    let node = Node::start(env, setup)?;
     if let Err(error) = stored_layout::save(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }
-    if let Some(address) = https.listen {
+    if let Some(address) = config.https.listen {
         tracing::info!(%address, "serving S3 over HTTPS");
     }
     if let Some(address) = config.website.listen {
         tracing::info!(%address, "serving websites");
     }
-    if let Some(address) = k2v.listen {
+    if let Some(address) = config.k2v.listen {
         tracing::info!(%address, "serving K2V");
     }
     if let Some(url) = console {

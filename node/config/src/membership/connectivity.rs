@@ -151,14 +151,12 @@ impl Connectivity {
 
 impl Membership {
     /// The connections that are missing between running nodes.
-    #[doc(hidden)]
     pub fn missing_connections(&self) -> BTreeSet<MissingConnection> {
         let me = self.own_contact().name.key;
         self.connectivity.lock().missing(me, self.env.clock.monotonic())
     }
 
     /// Keeps [`Membership::missing_connections`] up to date.
-    #[doc(hidden)]
     pub async fn watch_connections(self: Arc<Self>, mesh: Arc<Mesh>) {
         let me = self.own_contact().name.key;
         let (mut sent, mut sent_at) = (Vec::new(), Duration::ZERO);

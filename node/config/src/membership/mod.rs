@@ -40,6 +40,7 @@ use trellis_link::fanout::{Round, Rounds};
 use trellis_link::{Lane, Mesh, Message, Network, PeerId, Service, fanout};
 
 pub use crate::address::{Hint, is_address};
+use crate::shared::{ListenAddresses, SharedSettings};
 pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
 use connectivity::Connectivity;
 pub use connectivity::MissingConnection;
@@ -79,6 +80,10 @@ pub struct MembershipConfig {
     pub configured: Vec<Hint>,
     /// The file in which the address book is persisted.
     pub file: PathBuf,
+    /// The settings that new nodes inherit, and that peers compare.
+    pub shared_settings: SharedSettings,
+    /// The listen addresses that peers remember for this node's replacement.
+    pub listen_addresses: ListenAddresses,
 }
 
 /// A known peer.
@@ -123,7 +128,10 @@ impl Membership {
             advertise,
             configured,
             file,
+            shared_settings,
+            listen_addresses,
         } = config;
+        let settings = PeerSettings::open(&file, shared_settings, listen_addresses);
         let addresses = own_addresses(name, listen, advertise, &configured);
         let stored = read(&file);
         let former_addresses = stored
@@ -141,7 +149,7 @@ impl Membership {
             duplicate: Mutex::default(),
             observations: Mutex::default(),
             connectivity: Mutex::default(),
-            settings: PeerSettings::default(),
+            settings,
             mesh: OnceLock::new(),
             changed: Notify::new(),
             has_digest_mismatch: AtomicBool::new(false),

@@ -4,8 +4,8 @@
 //! send nothing while they stay connected.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -33,55 +33,55 @@ pub(super) struct Report {
 }
 
 /// The settings of this node, and the reports of its peers.
-#[derive(Default)]
 pub(super) struct PeerSettings {
-    own: OnceLock<(SharedSettings, Report)>,
+    shared: SharedSettings,
+    own: Report,
     summaries: Mutex<BTreeMap<PeerId, Summary>>,
     /// By the peer's key in hexadecimal.
     listeners: Mutex<BTreeMap<String, ListenAddresses>>,
 }
 
-impl Membership {
-    /// Sets the settings of this node, before it connects to its peers. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn set_settings(&self, settings: SharedSettings, listeners: ListenAddresses) {
-        self.settings.own.get_or_init(|| {
-            // A missing or corrupt file is rewritten when the peers connect.
-            let stored = std::fs::read(self.listeners_file()).unwrap_or_default();
-            *self.settings.listeners.lock() = serde_json::from_slice(&stored).unwrap_or_default();
-            let summary = settings.summary();
-            (settings, Report { summary, listeners })
-        });
+impl PeerSettings {
+    /// Loads the listen addresses of the peers, which are stored beside the address book `book_file`.
+    pub(super) fn open(book_file: &Path, shared: SharedSettings, listeners: ListenAddresses) -> Self {
+        // A missing or corrupt file is rewritten when the peers connect.
+        let stored = std::fs::read(book_file.with_file_name(FILE)).unwrap_or_default();
+        let summary = shared.summary();
+        PeerSettings {
+            shared,
+            own: Report { summary, listeners },
+            summaries: Mutex::default(),
+            listeners: Mutex::new(serde_json::from_slice(&stored).unwrap_or_default()),
+        }
     }
+}
 
+impl Membership {
     /// The settings that new nodes inherit from this one.
-    pub(super) fn shared_settings(&self) -> Option<&SharedSettings> {
-        self.settings.own.get().map(|(settings, _)| settings)
+    pub(super) fn shared_settings(&self) -> &SharedSettings {
+        &self.settings.shared
     }
 
     /// The settings that must agree, but differ among this node and the peers for which `is_connected` holds.
-    #[doc(hidden)]
     pub fn setting_differences(&self, is_connected: impl Fn(PeerId) -> bool) -> Vec<Difference<PeerId>> {
         let me = self.own_contact().name.key;
         let summaries = self.settings.summaries.lock();
         let peers = summaries.iter().filter(|(peer, _)| is_connected(**peer));
         let mut nodes: Vec<(PeerId, &Summary)> = peers.map(|(peer, summary)| (*peer, summary)).collect();
-        nodes.extend(self.settings.own.get().map(|(_, report)| (me, &report.summary)));
+        nodes.push((me, &self.settings.own.summary));
         nodes.sort_by_key(|(node, _)| *node);
         differences(&nodes)
     }
 
     /// The last known listen addresses of a node, which may be this one.
-    #[doc(hidden)]
     pub fn listen_addresses(&self, node: PeerId) -> Option<ListenAddresses> {
         match node == self.own_contact().name.key {
-            true => self.settings.own.get().map(|(_, report)| report.listeners.clone()),
+            true => Some(self.settings.own.listeners.clone()),
             false => self.settings.listeners.lock().get(&node.to_string()).cloned(),
         }
     }
 
     /// Exchanges reports over every new connection.
-    #[doc(hidden)]
     pub async fn exchange_settings(self: Arc<Self>, mesh: Arc<Mesh>) {
         // For each peer, the number of the connection over which the last exchange succeeded.
         let mut exchanged: BTreeMap<PeerId, u64> = BTreeMap::new();
@@ -134,8 +134,7 @@ impl Membership {
     }
 
     fn own_report(&self) -> Message {
-        let report = self.settings.own.get().map(|(_, report)| report);
-        let json = serde_json::to_vec(&report).expect("a report has only strings as keys");
+        let json = serde_json::to_vec(&self.settings.own).expect("a report has only strings as keys");
         Message {
             head: [&[SETTINGS][..], &json].concat().into(),
             ..Message::default()
@@ -160,14 +159,10 @@ impl Membership {
             return;
         }
         let text = serde_json::to_string_pretty(&current).expect("the listeners have only strings as keys");
-        let file = self.listeners_file();
+        let file = self.file.with_file_name(FILE);
         match tokio::task::spawn_blocking(move || secret_file::write_public(&file, &text)).await {
             Ok(Ok(())) => *stored = current,
             saved => tracing::warn!(?saved, "cannot persist the listen addresses of peers"),
         }
-    }
-
-    fn listeners_file(&self) -> PathBuf {
-        self.file.with_file_name(FILE)
     }
 }

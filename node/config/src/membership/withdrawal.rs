@@ -19,7 +19,6 @@ const WINDOW_CHECKS: u32 = 120;
 
 impl Membership {
     /// Closes all peer connections once this node is rejected, and another process uses its key.
-    #[doc(hidden)]
     pub async fn yield_to_real_node(self: Arc<Self>, mesh: Arc<Mesh>, trust: Arc<PeerTrust>) {
         loop {
             trust.until_stale().await;

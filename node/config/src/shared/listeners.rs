@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AdminListen, Config, K2vConfig, LinksConfig, S3Config};
+use crate::{AdminListen, Config, LinksConfig, S3Config};
 
 /// The listeners of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct ListenAddresses {
 }
 
 impl ListenAddresses {
-    pub fn of(config: &Config, k2v: &K2vConfig) -> Self {
+    pub fn of(config: &Config) -> Self {
         let (s3, links) = (config.s3.listen, config.links.listen);
         // `trellis join` chooses between the wildcard addresses of IPv4 and IPv6 for its own machine.
         let is_default_links = links.ip().is_unspecified() && links.port() == LinksConfig::default().listen.port();
@@ -26,7 +26,7 @@ impl ListenAddresses {
             ("links", (!is_default_links).then_some(links)),
             ("metrics", config.metrics.listen),
             ("website", config.website.listen),
-            ("k2v", k2v.listen),
+            ("k2v", config.k2v.listen),
         ];
         let listeners = listeners.map(|(name, address)| (name, address.map(|address| address.to_string())));
         let admin = config.admin.listen.map(|admin| match admin {

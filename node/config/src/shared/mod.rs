@@ -55,10 +55,10 @@ struct SharedWebhook {
 
 impl SharedSettings {
     /// The settings of a configuration. This reads the files of its webhooks.
-    pub fn of(config: &Config, bandwidth: &BandwidthConfig) -> Self {
+    pub fn of(config: &Config) -> Self {
         let tables = json!({
             "s3": config.s3, "encryption": config.encryption, "website": config.website, "limits": config.limits,
-            "links": { "timing": config.links.timing }, "blocks": config.blocks, "bandwidth": bandwidth,
+            "links": { "timing": config.links.timing }, "blocks": config.blocks, "bandwidth": config.bandwidth,
         });
         Self::from_tables(&tables, &config.webhook)
     }

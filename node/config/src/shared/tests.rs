@@ -10,7 +10,7 @@ use trellis_env::secret_file;
 
 use super::keys::{INHERITED, LOCAL, MUST_AGREE};
 use super::{SharedSettings, differences, shared_keys, write_config};
-use crate::ConfigFile;
+use crate::Config;
 use crate::variables::{Variables, key_names};
 
 const MANUAL: &str = include_str!("../../../../docs/operate/shared-settings.md");
@@ -25,13 +25,11 @@ fn config(text: &str) -> String {
 }
 
 fn load(path: &Path) -> SharedSettings {
-    let file = ConfigFile::load(path).unwrap();
-    SharedSettings::of(&file.node, &file.bandwidth)
+    SharedSettings::of(&Config::load(path).unwrap())
 }
 
 fn settings(text: &str) -> SharedSettings {
-    let file = ConfigFile::parse(&config(text), Path::new("trellis.toml")).unwrap();
-    SharedSettings::of(&file.node, &file.bandwidth)
+    SharedSettings::of(&Config::parse(&config(text), Path::new("trellis.toml")).unwrap())
 }
 
 /// The settings of a new node whose configuration starts with `text`.

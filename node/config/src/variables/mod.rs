@@ -15,7 +15,6 @@ use std::path::Path;
 use trellis_env::text::unquote;
 use trellis_env::{logging, secret_file, seeded};
 
-use crate::file::Sections;
 use crate::{Config, ConfigError, SECRET_VARIABLE};
 pub(crate) use overlay::Overlay;
 use shape::{Scalar, Shape, keys_of};
@@ -198,13 +197,8 @@ pub fn items(list: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-/// The top-level keys that are not part of [`Config`].
-pub(crate) fn section_names() -> impl Iterator<Item = &'static str> {
-    keys_of::<Sections>().into_iter().map(|(name, _)| name)
-}
-
 fn all_keys() -> Vec<(&'static str, Shape)> {
-    [keys_of::<Config>(), keys_of::<Sections>()].concat()
+    keys_of::<Config>()
 }
 
 /// The full names of all configuration keys, such as `s3.listen`.

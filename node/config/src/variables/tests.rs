@@ -2,7 +2,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Variables, all_keys, find};
-use crate::{AdminListen, ConfigFile};
+use crate::{AdminListen, Config};
 
 const EXAMPLE: &str = include_str!("../../../../deploy/trellis.example.toml");
 const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
@@ -12,8 +12,8 @@ fn variables(pairs: &[(&str, &str)]) -> Variables {
     Variables::new(pairs.iter().map(pair))
 }
 
-fn parse(text: Option<&str>, pairs: &[(&str, &str)]) -> Result<ConfigFile, String> {
-    ConfigFile::parse_with(text, Path::new("node.toml"), &variables(pairs)).map_err(|error| error.to_string())
+fn parse(text: Option<&str>, pairs: &[(&str, &str)]) -> Result<Config, String> {
+    Config::parse_with(text, Path::new("node.toml"), &variables(pairs)).map_err(|error| error.to_string())
 }
 
 /// The variables for all values in a TOML document.
@@ -39,7 +39,7 @@ fn variables_alone_give_the_same_configuration_as_the_example_file() {
     flatten("TRELLIS", &toml::Value::Table(EXAMPLE.parse().unwrap()), &mut pairs);
     let variables = Variables::new(pairs.into_iter().map(|(name, value)| (name.into(), value.into())));
     assert_eq!(variables.warnings(), [""; 0]);
-    let from_variables = ConfigFile::parse_with(None, Path::new(""), &variables).unwrap();
+    let from_variables = Config::parse_with(None, Path::new(""), &variables).unwrap();
     assert_eq!(from_variables, parse(Some(EXAMPLE), &[]).unwrap());
 }
 
@@ -79,21 +79,20 @@ fn variables_override_the_file() {
         ],
     )
     .unwrap();
-    let node = &config.node;
-    assert_eq!(node.data_folder, std::env::current_dir().unwrap().join("relative"));
-    assert_eq!((node.s3.region.as_str(), node.s3.listen.port()), ("123", 3900));
-    assert_eq!(node.s3.trusted_proxies.len(), 2);
-    assert_eq!(node.admin.listen, Some(AdminListen::Off));
+    assert_eq!(config.data_folder, std::env::current_dir().unwrap().join("relative"));
+    assert_eq!((config.s3.region.as_str(), config.s3.listen.port()), ("123", 3900));
+    assert_eq!(config.s3.trusted_proxies.len(), 2);
+    assert_eq!(config.admin.listen, Some(AdminListen::Off));
     assert_eq!(config.k2v.listen.unwrap().port(), 7);
-    assert_eq!(node.limits.patience_ms, 1000);
-    assert!(node.encryption.customer_keys_over_http);
-    let disks: Vec<(PathBuf, u64)> = node
+    assert_eq!(config.limits.patience_ms, 1000);
+    assert!(config.encryption.customer_keys_over_http);
+    let disks: Vec<(PathBuf, u64)> = config
         .block_folder
         .iter()
         .map(|disk| (disk.path.clone(), disk.capacity.0))
         .collect();
     assert_eq!(disks, [("/a".into(), 2_000_000_000_000), ("/b".into(), 5_000_000_000)]);
-    assert_eq!(node.certificate[0].file, Path::new("/tls.crt"));
+    assert_eq!(config.certificate[0].file, Path::new("/tls.crt"));
 }
 
 #[test]
@@ -103,7 +102,7 @@ fn file_form_ignores_byte_order_mark_and_line_ending() {
     std::fs::write(&file, "\u{feff}https://user:password@hooks.example.org/\r\n").unwrap();
     let pairs = [("WEBHOOK_NAME", "hook"), ("WEBHOOK_URL_FILE", file.to_str().unwrap())];
     let config = parse(Some(EXAMPLE), &pairs).unwrap();
-    assert_eq!(config.node.webhook[0].url, "https://user:password@hooks.example.org/");
+    assert_eq!(config.webhook[0].url, "https://user:password@hooks.example.org/");
     std::fs::write(&file, "\n").unwrap();
     let error = parse(Some(EXAMPLE), &pairs).unwrap_err();
     assert!(
@@ -188,14 +187,17 @@ fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
         ("S3_KEY_BYTES_PER_S", "8Mbit/s"),
         ("LIMITS_UPLOAD_MIN_RATE_KIB_S", "1MiB/s"),
     ];
-    let node = parse(Some(&file), &pairs).unwrap().node;
+    let config = parse(Some(&file), &pairs).unwrap();
     assert_eq!(
-        (node.limits.scrub_pause_s, node.limits.collect_grace_ms),
+        (config.limits.scrub_pause_s, config.limits.collect_grace_ms),
         (1_209_600, 5_400_000)
     );
-    assert_eq!((node.s3.xml_max_bytes, node.s3.key_bytes_per_s), (1_000_000, 1_000_000));
     assert_eq!(
-        (node.limits.upload_slowest_kib_s, node.s3.region.as_str()),
+        (config.s3.xml_max_bytes, config.s3.key_bytes_per_s),
+        (1_000_000, 1_000_000)
+    );
+    assert_eq!(
+        (config.limits.upload_slowest_kib_s, config.s3.region.as_str()),
         (1024, "1h")
     );
     let error = parse(Some(&file.replace("2w", "1M")), &[]).unwrap_err();

@@ -90,7 +90,6 @@ pub struct CompleteRun {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum MaintenanceTask {
     /// `trellis backup prune`.
     Prune,

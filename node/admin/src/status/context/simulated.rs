@@ -23,7 +23,6 @@ use crate::status::verdict::{Assessment, diagnose};
 
 /// The parts of `trellis status` that a simulated node can report.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SimulatedStatus {
     /// The survey on which the rest is based.
     pub redundancy: Redundancy,

@@ -145,12 +145,6 @@ impl NodeMissingData {
     pub fn exact_reason(&self) -> Reason {
         self.reason.unwrap_or(self.why)
     }
-
-    /// The released name of [`Self::exact_reason`].
-    #[doc(hidden)]
-    pub fn exactly(&self) -> Reason {
-        self.exact_reason()
-    }
 }
 
 impl CopiesStatus {

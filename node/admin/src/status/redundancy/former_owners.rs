@@ -14,7 +14,6 @@ use crate::status::{LinkState, NodeStatus};
 /// A connected node that was removed from the layout, or this node if it keeps data that the owners have lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct FormerOwner {
     /// The node ID.
     pub id: String,

@@ -180,12 +180,6 @@ impl Disks {
         DiskMonitor::new(env, self).reporter()
     }
 
-    /// The released name of [`Self::into_probe`].
-    #[doc(hidden)]
-    pub fn look(self, env: &Env) -> DiskProbe {
-        self.into_probe(env)
-    }
-
     /// Measures the disks. This blocks on the file systems.
     fn measure(&self) -> Vec<DiskReport> {
         let space = space(&self.data);

@@ -5,7 +5,6 @@ use super::problem::{Problem, ProblemCode};
 
 /// A problem, with the type of its next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The problem, whose `action` starts with the text of the step.
     pub problem: Problem,
@@ -15,7 +14,6 @@ pub struct Diagnosis {
 
 /// The operator's next step. It applies to the node that the problem names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NextStep {
     /// This node reaches no other, so it is probably the one that is cut off.
     CheckOwnConnection,

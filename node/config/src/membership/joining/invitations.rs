@@ -4,7 +4,7 @@
 //! The [parent module](super) describes invitations.
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_env::audit::{Entry, Via};
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Boxed, Env, blocking};
-use trellis_link::{ClusterSecret, Host, Keychain, PeerId};
+use trellis_link::{Host, Keychain, PeerId};
 use trellis_s3api::object::hex;
 use trellis_spec::row::BlockName;
 
@@ -31,9 +31,8 @@ pub struct Invitations {
     env: Env,
     data: PathBuf,
     name: NodeName,
-    secret: ClusterSecret,
-    /// If this is set, its current secret replaces `secret`.
-    keychain: OnceLock<Arc<Keychain>>,
+    /// Invitations deliver its current secret, and expire when that is rotated.
+    keychain: Arc<Keychain>,
     region: String,
     layouts: Arc<Layouts>,
     issued: Mutex<Vec<IssuedInvitation>>,
@@ -61,7 +60,7 @@ impl Invitations {
         env: Env,
         data: PathBuf,
         name: NodeName,
-        secret: ClusterSecret,
+        keychain: Arc<Keychain>,
         region: String,
         layouts: Arc<Layouts>,
     ) -> Arc<Self> {
@@ -74,26 +73,17 @@ impl Invitations {
             env,
             data,
             name,
-            secret,
-            keychain: OnceLock::new(),
+            keychain,
             region,
             layouts,
             issued: Mutex::new(issued),
         })
     }
 
-    /// Makes invitations deliver the current secret of `keychain`, and expire when it is rotated.
-    #[doc(hidden)]
-    pub fn use_keychain(&self, keychain: Arc<Keychain>) {
-        self.keychain.get_or_init(|| keychain);
-    }
-
     /// The current cluster secret, and its generation.
     fn cluster_secret(&self) -> ([u8; 32], u32) {
-        match self.keychain.get().map(|keychain| keychain.state()) {
-            Some(state) => (state.history().current().0, state.history().generation()),
-            None => (*self.secret.bytes(), 0),
-        }
+        let state = self.keychain.state();
+        (state.history().current().0, state.history().generation())
     }
 
     /// Issues an invitation to dial `address`, which admits `machines` machines within `valid_s` seconds.
@@ -122,11 +112,6 @@ impl Invitations {
             host: self.name.key,
             address,
         })
-    }
-
-    #[doc(hidden)]
-    pub fn give(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
-        self.issue(address, machines, valid_s)
     }
 
     /// The cluster's initial layout, as a configuration file has it. It is unavailable while a node first starts.

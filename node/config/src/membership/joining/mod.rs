@@ -20,7 +20,7 @@ pub use address::{has_ipv6_address, own_address};
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
 pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
-pub use setup::{OtherListeners, SetupOptions, create_cluster_with, create_node_with};
+pub use setup::{OtherListeners, SetupOptions};
 
 /// The settings that the inviting node has added to the [`Welcome`] in this reply.
 pub fn settings_in_reply(reply: &[u8]) -> Option<SharedSettings> {

@@ -21,7 +21,7 @@ use crate::shared::{InheritError, SharedSettings, write_config};
 use crate::stored_layout::{quoted, read_text, to_toml};
 use crate::variables::{ACCESS_KEY_ID, REGION, Variables};
 use crate::{
-    AdminListen, ConfigError, ConfigFile, GenerateError, InitialLayout, LayoutNode, Redundancy, SECRET_VARIABLE,
+    AdminListen, Config, ConfigError, GenerateError, InitialLayout, LayoutNode, Redundancy, SECRET_VARIABLE,
     credentials, partitions, random_key, write_cluster_secret,
 };
 
@@ -153,7 +153,7 @@ impl Installation {
         };
         let layout = one_node_layout(&node, &self.links.to_string(), partitions::DEFAULT);
         let text = self.config_text(options, "", ANY_REGION, false, &layout);
-        let config = ConfigFile::parse_with(Some(&text), &self.config, &options.variables)?.node;
+        let config = Config::parse_with(Some(&text), &self.config, &options.variables)?;
         let is_provided = options.variables.is_set(SECRET_VARIABLE);
         is_provided.then(|| config.cluster_secret(&self.config)).transpose()
     }
@@ -227,27 +227,10 @@ fn create_parent_directory(config: &Path) -> Result<(), SetupError> {
 }
 
 /// Writes the files of a new one-node cluster, which other nodes will reach at `address`.
-pub fn create_cluster(
-    env: &Env,
-    installation: &Installation,
-    node: &Newcomer,
-    address: &str,
-) -> Result<(), SetupError> {
-    create_cluster_with(
-        env,
-        installation,
-        &SetupOptions::default(),
-        node,
-        address,
-        partitions::DEFAULT,
-    )
-}
-
-/// Like [`create_cluster`], with these options and this number of partitions.
 ///
 /// If the node has run before, only its configuration is written again: it keeps its layout and keys, and needs its
 /// secret.
-pub fn create_cluster_with(
+pub fn create_cluster(
     env: &Env,
     installation: &Installation,
     options: &SetupOptions,
@@ -299,13 +282,8 @@ fn one_node_layout(node: &Newcomer, address: &str, partitions: u32) -> String {
         .collect()
 }
 
-/// Writes the files of a node that joins a cluster.
-pub fn create_node(installation: &Installation, welcome: &Welcome) -> Result<(), SetupError> {
-    create_node_with(installation, &SetupOptions::default(), welcome, None)
-}
-
-/// Like [`create_node`], with these options. `provided` is the result of [`Installation::check_variables`].
-pub fn create_node_with(
+/// Writes the files of a node that joins a cluster. `provided` is the result of [`Installation::check_variables`].
+pub fn create_node(
     installation: &Installation,
     options: &SetupOptions,
     welcome: &Welcome,
