@@ -20,11 +20,10 @@ services:
       - "127.0.0.1:3904:3904" # console
     # Contains the cluster secret as well as the data.
     volumes: [data:/var/lib/trellis]
-    # Succeeds once the buckets exist, and then as /health/serving does. Older images have no --brief, and
-    # report only the verdict. The last command needs no configuration file.
+    # Succeeds once the buckets exist, and then as /health/serving does. The second command needs no configuration file.
     healthcheck:
       test: >-
-        (trellis status --brief --json || trellis status --json || trellis status --json --data /var/lib/trellis/data) | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
+        (trellis status --brief --json || trellis status --brief --json --data /var/lib/trellis/data) | grep -q '"serving": true'
       interval: 5s
       start_period: 60s
     restart: unless-stopped

@@ -8,10 +8,10 @@ name: trellis
 x-node: &node
   image: ${TRELLIS_IMAGE:-trellis}
   volumes: [cluster:/var/lib/trellis]
-  # Succeeds as /health/serving does. Older images have no --brief, and report only the verdict.
+  # Succeeds as /health/serving does.
   healthcheck:
     test: >-
-      (trellis status --brief --json || trellis status --json) | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
+      trellis status --brief --json | grep -q '"serving": true'
     interval: 5s
     start_period: 60s
   restart: unless-stopped

@@ -16,8 +16,8 @@ use crate::layout::Transition;
 use crate::status::LayoutStatus;
 use crate::status::redundancy::copies::CopiesStatus;
 use crate::{
-    AdminError, BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, NewBucket,
-    NewKeyName, NewKeyRights, NewNode, NewRight, NodeStatus, Status, StorageStatus,
+    AdminError, BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, LinkStatus,
+    NewBucket, NewKeyName, NewKeyRights, NewNode, NewRight, NodeStatus, Status, StorageStatus,
 };
 
 pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
@@ -92,6 +92,12 @@ fn layout(choices: &mut Choices) -> LayoutStatus {
 }
 
 pub(crate) fn status(choices: &mut Choices) -> Status {
+    let nodes = choices.list_of(node);
+    let link = |node: &NodeStatus| LinkStatus {
+        id: node.id.clone(),
+        throughput: choices.any(),
+    };
+    let links = nodes.iter().map(link).collect();
     Status {
         version: choices.any(),
         id: choices.any(),
@@ -99,11 +105,10 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         uptime_seconds: choices.any(),
         health: choices.any(),
         layout: layout(choices),
-        nodes: choices.list_of(node),
+        nodes,
         storage: storage(choices),
         copies: choices.any(),
         overall: choices.any(),
-        verdict: choices.any(),
         odd: choices.any(),
         disks: choices.any(),
         work: choices.any(),
@@ -114,6 +119,15 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         webhooks: choices.any(),
         lost: choices.any(),
         console: choices.any(),
+        links,
+        background_limit_bytes_per_s: choices.any(),
+        serving: choices.any(),
+        healing: choices.any(),
+        protection: choices.any(),
+        relayed_links: choices.any(),
+        shares: choices.any(),
+        former_owners: choices.any(),
+        joining: choices.any(),
     }
 }
 

@@ -91,7 +91,7 @@ pub use status::local::no_role::{NoRole, log_removal};
 pub use status::local::setup_variables::SetupVariables;
 pub use status::local::warnings::log_warnings;
 pub use status::local::workers::ListedWorker;
-pub use status::peers::links::{LinkStatus, StatusReport, Uplink};
+pub use status::peers::links::LinkStatus;
 pub use status::peers::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::peers::nodes::{describe_address_conflict, find_nodes, names};
 pub use status::peers::relays::RelayedLinkStatus;
@@ -110,4 +110,4 @@ pub use status::{
     NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,
     NodeStatus, RightSummary,
 };
-pub use status::{DiskReportState, LegacyVerdict, LinkState, NodeDisks, NodeWork, Status, StorageStatus};
+pub use status::{DiskReportState, LinkState, NodeDisks, NodeWork, Status, StorageStatus};

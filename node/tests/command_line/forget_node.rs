@@ -103,7 +103,7 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
         [1, 2, 4].iter().all(|observer| !servers.lists(*observer, &old_id)) && servers.is_connected(2, &new_id)
     });
     first.wait_until("the cluster is healthy", || {
-        json(&["status", "--json", "--config", &servers.config(1)])["verdict"] == "well"
+        json(&["status", "--json", "--config", &servers.config(1)])["overall"]["state"] == "healthy"
     });
     assert!(!servers.lists(1, &old_id) && !status_of(1).contains(&old_id));
     for number in [1, 2, 4] {

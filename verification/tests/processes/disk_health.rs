@@ -94,7 +94,7 @@ fn full_disk_is_reported_before_a_write() {
         let status = node.wait_for("unavailable");
         assert_names_the_disk(&status, "disk-full");
         assert_eq!(status["storage"]["taking"], "nothing");
-        assert_eq!(status["verdict"], "not-serving");
+        assert_eq!(status["overall"]["state"], "unavailable");
         assert_eq!(status["serving"], true, "reads continue");
         filler.set_len(0).unwrap();
         node.wait_for("healthy");

@@ -41,9 +41,8 @@ use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
-use crate::status::context::report::Assembled;
 use crate::{
-    AdminContext, Assessment, HealingReport, HealthReport, NodeStatus, SharesStatus, StorageStatus, Uplink,
+    AdminContext, Assessment, HealingReport, HealthReport, LinkStatus, NodeStatus, SharesStatus, StorageStatus,
     UploadsStatus,
 };
 use gauges::Gauges;
@@ -155,7 +154,12 @@ impl Metrics {
         if let Some(shares) = &snapshot.shares {
             shares::register(&mut gauges, shares);
         }
-        nodes::register(&mut gauges, &snapshot.nodes, &snapshot.uplink);
+        nodes::register(
+            &mut gauges,
+            &snapshot.nodes,
+            &snapshot.links,
+            snapshot.background_limit_bytes_per_s,
+        );
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
         if let Some(backups) = &snapshot.backups {
@@ -202,7 +206,8 @@ struct Snapshot {
     healing: Option<HealingReport>,
     shares: Option<SharesStatus>,
     nodes: Vec<NodeStatus>,
-    uplink: Uplink,
+    links: Vec<LinkStatus>,
+    background_limit_bytes_per_s: Option<u64>,
     workers: Vec<WorkerReport>,
     buckets: buckets::BucketFigures,
     /// `None` if the records cannot be read.
@@ -222,18 +227,14 @@ impl Snapshot {
         let cluster = async {
             // Computing the status refreshes the cached replica reports of all nodes, which the health report and the
             // layout report then reuse.
-            let Assembled { status, shares, .. } = context.recent_status().await;
-            (
-                status,
-                shares,
-                join(context.health_report(), layouts::show(context)).await,
-            )
+            let status = context.recent_status().await.status;
+            (status, join(context.health_report(), layouts::show(context)).await)
         };
-        let ((status, shares, (health, layout)), (buckets, backups), inodes, (uplink, healing)) = join4(
+        let ((status, (health, layout)), (buckets, backups), inodes, (background_limit_bytes_per_s, healing)) = join4(
             cluster,
             join(buckets::collect_figures(context), backups::collect_figures(context)),
             context.inodes(),
-            join(context.uplink(), context.healing(HEALING_SETTINGS_MAX_AGE)),
+            join(context.background_limit(), context.healing(HEALING_SETTINGS_MAX_AGE)),
         )
         .await;
         let local_disks = status.disks.into_iter().filter(|node| node.id == status.id);
@@ -252,9 +253,10 @@ impl Snapshot {
             layout_version: context.layouts().newest().0,
             layout: layout.ok(),
             healing,
-            shares,
+            shares: status.shares,
             nodes: status.nodes,
-            uplink,
+            links: context.links(),
+            background_limit_bytes_per_s,
             workers: cluster::worker_reports(context.coordinator()),
             buckets,
             backups,

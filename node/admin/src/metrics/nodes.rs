@@ -3,7 +3,7 @@
 use prometheus_client::encoding::EncodeLabelSet;
 
 use super::gauges::Gauges;
-use crate::{LinkState, NodeRole, NodeStatus, Uplink};
+use crate::{LinkState, LinkStatus, NodeRole, NodeStatus};
 
 /// The length of an abbreviated node ID.
 pub(super) const NODE_DIGITS: usize = 16;
@@ -14,7 +14,12 @@ struct NodeLabels {
     zone: String,
 }
 
-pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus], uplink: &Uplink) {
+pub(super) fn register(
+    gauges: &mut Gauges<'_>,
+    nodes: &[NodeStatus],
+    links: &[LinkStatus],
+    background_limit: Option<u64>,
+) {
     let members = nodes
         .iter()
         .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
@@ -37,7 +42,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus], uplink: &U
         "Number of lost connections to a node",
         peers.map(|(labels, node)| (labels, node.connections_lost)),
     );
-    let links = || labelled_nodes().filter_map(|(labels, node)| Some((labels, uplink.to(&node.id)?)));
+    let links =
+        || labelled_nodes().filter_map(|(labels, node)| Some((labels, LinkStatus::throughput_to(links, &node.id)?)));
     let sent = links().map(|(labels, link)| (labels, link.sent_bytes));
     gauges.counter_family("node_sent_bytes", "Bytes sent to a node", sent);
     let received = links().map(|(labels, link)| (labels, link.received_bytes));
@@ -50,7 +56,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus], uplink: &U
     gauges.optional_gauge(
         "background_limit_bytes_per_second",
         "Current limit on the background traffic that this node sends to other zones; omitted if there is none",
-        uplink.background_limit_bytes_per_s,
+        background_limit,
     );
 }
 

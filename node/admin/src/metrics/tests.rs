@@ -6,7 +6,6 @@ use std::iter::repeat_with;
 use trellis_env::choices::Choices;
 
 use super::*;
-use crate::LinkStatus;
 use crate::encodings::status;
 use crate::layout::encodings::layout;
 
@@ -29,16 +28,9 @@ fn exported_metrics() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for _ in 0..50 {
         let status = status(&mut choices);
-        let link = |node: &NodeStatus| LinkStatus {
-            id: node.id.clone(),
-            throughput: choices.any(),
-        };
-        let uplink = Uplink {
-            links: status.nodes.iter().map(link).collect(),
-            background_limit_bytes_per_s: choices.any(),
-        };
         let snapshot = Snapshot {
-            uplink,
+            links: status.links,
+            background_limit_bytes_per_s: status.background_limit_bytes_per_s,
             uptime: Duration::from_secs(status.uptime_seconds),
             overall: status.overall,
             health: choices.any(),

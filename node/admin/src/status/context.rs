@@ -6,6 +6,7 @@
 pub(crate) mod endpoints;
 mod replacement;
 pub(crate) mod report;
+mod response;
 mod revocation;
 pub(crate) mod serving;
 pub(crate) mod simulated;

@@ -23,12 +23,17 @@ use trellis_store::{BucketMove, RightChange};
 
 pub use bucket::BucketSummary;
 use local::no_role::NoRole;
+use peers::links::LinkStatus;
 use peers::mismatch::{ClusterSetting, SettingMismatch};
+use peers::relays::RelayedLinkStatus;
 use redundancy::copies::CopiesStatus;
+use redundancy::former_owners::FormerOwner;
+use redundancy::healing::HealingReport;
+use redundancy::shares::SharesStatus;
 use redundancy::transition;
 use uploads::UploadsStatus;
 use verdict::Assessment;
-pub use verdict::LegacyVerdict;
+use verdict::protection::Protection;
 
 /// The status of a node and its view of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -53,41 +58,46 @@ pub struct Status {
     /// The storage of this node.
     pub storage: StorageStatus,
     /// Whether the cluster is healthy, degraded or unavailable, and why.
-    #[serde(default)]
     pub overall: Assessment,
-    /// The state of `overall`, under its older names.
-    #[serde(default)]
-    pub verdict: LegacyVerdict,
     /// The setting in which this node differs from the other nodes, if that prevents them from connecting.
-    #[serde(default)]
     pub odd: Option<SettingMismatch>,
     /// The disks of all nodes of the layout.
-    #[serde(default)]
     pub disks: Vec<NodeDisks>,
     /// The long-running background work on the nodes of the layout.
-    #[serde(default)]
     pub work: Vec<NodeWork>,
     /// The moves between shards that are in progress. Null if the node cannot list the buckets promptly.
-    #[serde(default)]
     pub moves: Option<Vec<BucketMove>>,
     /// The problems of the kind `warning`, each as one message.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The incomplete multipart uploads. Null until the node has counted them.
-    #[serde(default)]
     pub uploads: Option<UploadsStatus>,
     /// The webhook queues of this node.
-    #[serde(default)]
     pub webhooks: Vec<WebhookStatus>,
     /// The nodes whose version is too old to connect to this one. They must be upgraded.
-    #[serde(default)]
     pub older_nodes: Vec<String>,
     /// The first objects that have a block of which no replica remains. Null if there are none.
-    #[serde(default)]
     pub lost: Option<LostObjects>,
     /// The address of this node's console and admin API. Null if the node serves only the local socket.
-    #[serde(default)]
     pub console: Option<String>,
+    /// The traffic with other nodes.
+    pub links: Vec<LinkStatus>,
+    /// The current limit on the background traffic that the node sends to other zones. Null if there is none.
+    pub background_limit_bytes_per_s: Option<u64>,
+    /// Whether the node can serve at least some requests, as `/health/serving` reports.
+    pub serving: bool,
+    /// The state of automatic re-replication. Null if the node has not been able to read its settings.
+    pub healing: Option<HealingReport>,
+    /// The failures that the cluster survives.
+    // It follows from the other fields, so it is `None` until `AdminContext::complete` has added it.
+    pub protection: Option<Protection>,
+    /// The pairs of nodes that are connected through a relay.
+    pub relayed_links: Vec<RelayedLinkStatus>,
+    /// The state of erasure coding or of the witness. Null if the cluster uses neither.
+    pub shares: Option<SharesStatus>,
+    /// The removed nodes that are connected, and whether they still have data.
+    pub former_owners: Vec<FormerOwner>,
+    /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
+    pub joining: Vec<String>,
 }
 
 /// The disks of a node.

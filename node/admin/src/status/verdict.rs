@@ -10,7 +10,6 @@
 pub(super) mod disks;
 pub(crate) mod next_step;
 mod nodes;
-mod older_nodes;
 pub(crate) mod problem;
 pub(crate) mod protection;
 mod replicas;
@@ -88,37 +87,6 @@ pub(super) struct Facts {
     pub witness: Option<String>,
 }
 
-/// The verdict under the names that the JSON field `verdict` has always used.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LegacyVerdict"))]
-#[serde(rename_all = "kebab-case")]
-pub enum LegacyVerdict {
-    /// Healthy.
-    #[default]
-    Well,
-    /// Degraded.
-    Ailing,
-    /// Unavailable.
-    NotServing,
-}
-
-impl LegacyVerdict {
-    /// The verdict on a status.
-    pub fn of(status: &Status) -> Self {
-        Assessment::of(status).state.into()
-    }
-}
-
-impl From<Verdict> for LegacyVerdict {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Healthy => LegacyVerdict::Well,
-            Verdict::Degraded => LegacyVerdict::Ailing,
-            Verdict::Unavailable => LegacyVerdict::NotServing,
-        }
-    }
-}
-
 impl Verdict {
     /// All verdicts.
     pub const ALL: [Verdict; 3] = [Verdict::Healthy, Verdict::Degraded, Verdict::Unavailable];
@@ -139,7 +107,7 @@ impl Assessment {
         (self.problems.iter()).any(|problem| problem.code == ProblemCode::AdoptionNeeded)
     }
 
-    /// Assesses a status, whose fields `overall` and `verdict` are ignored.
+    /// Assesses a status, whose field `overall` is ignored.
     pub(super) fn evaluate(status: &Status, facts: Facts) -> Self {
         Self::with_problems(&diagnose(status, facts))
     }

@@ -308,6 +308,8 @@ mod tests {
         let status = json!({
             "version": "", "id": "a", "data_folder": "", "uptime_seconds": 86_400,
             "health": {"state": "well", "reason": "ok"},
+            "overall": {"state": "healthy", "problems": []}, "serving": true, "disks": [], "work": [], "warnings": [], "webhooks": [],
+            "older_nodes": [], "links": [], "relayed_links": [], "former_owners": [], "joining": [],
             "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4},
             "nodes": nodes,
             "copies": {
@@ -322,7 +324,6 @@ mod tests {
             },
             "lost": lost,
         });
-        // This status has only the fields that a node of an earlier version reports.
         let status: Status = serde_json::from_value(status).unwrap();
         assert_eq!(status.health.state, HealthState::Well);
         copies(&status, &Names::of(&status.nodes), " --data here")

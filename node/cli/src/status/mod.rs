@@ -15,11 +15,10 @@ mod work;
 use std::io::{IsTerminal, stdout};
 
 use clap::Args;
-use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
-    self as admin, Assessment, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus, ProblemCode,
-    Protection, SharesStatus, StatusReport, Uplink, Verdict, describe_address_conflict,
+    self as admin, Assessment, HealthState, LayoutStatus, LinkState, LinkStatus, NoRole, NodeRole, NodeStatus,
+    ProblemCode, Protection, SharesStatus, Verdict, describe_address_conflict,
 };
 
 use super::layout::healing::status_lines;
@@ -72,23 +71,9 @@ impl Status {
             false => short::to_text,
         };
         admin.with_node(async |mut node| {
-            // A flattened `Status` cannot be deserialised, because it has maps with numeric keys.
-            let json: serde_json::Value = node.get(route).await?;
-            let mut report = StatusReport {
-                status: admin::Status::deserialize(&json)?,
-                uplink: Uplink::deserialize(&json)?,
-                // Older nodes report only their readiness.
-                serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
-                healing: Option::deserialize(&json["healing"])?,
-                shares: Option::deserialize(&json["shares"])?,
-                former_owners: Option::deserialize(&json["former_owners"])?.unwrap_or_default(),
-                joining: Option::deserialize(&json["joining"])?.unwrap_or_default(),
-                protection: Option::deserialize(&json["protection"])?,
-                relayed_links: Option::deserialize(&json["relayed_links"])?.unwrap_or_default(),
-            };
-            report.status.overall = Assessment::of(&report.status);
-            admin.print(&report, |report| to_text(report, &admin.options()))?;
-            match report.status.overall.state {
+            let status: admin::Status = node.get(route).await?;
+            admin.print(&status, |status| to_text(status, &admin.options()))?;
+            match status.overall.state {
                 _ if admin.is_json() => Ok(()),
                 Verdict::Healthy => Ok(()),
                 Verdict::Degraded => Err(Exit(EXIT_DEGRADED).into()),
@@ -98,8 +83,7 @@ impl Status {
     }
 }
 
-fn to_text(report: &StatusReport, options: &str) -> String {
-    let (status, uplink, healing) = (&report.status, &report.uplink, report.healing.as_ref());
+fn to_text(status: &admin::Status, options: &str) -> String {
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
@@ -108,8 +92,11 @@ fn to_text(report: &StatusReport, options: &str) -> String {
         Some(this_node) => format!("in zone {}", this_node.zone),
         None => "without a role".to_owned(),
     };
-    let route = |node: &NodeStatus| relays::route(&report.relayed_links, &status.id, &node.id, &names);
-    let rows = status.nodes.iter().map(|node| node_row(node, route(node), uplink));
+    let route = |node: &NodeStatus| relays::route(&status.relayed_links, &status.id, &node.id, &names);
+    let rows = status
+        .nodes
+        .iter()
+        .map(|node| node_row(node, route(node), &status.links));
     let nodes = table(
         [
             "NODE",
@@ -146,19 +133,19 @@ uploads  {uploads}{webhooks}{upgrade}
         version = status.version,
         uptime = format_duration(status.uptime_seconds),
         next_step = own_role(status, options).map_or_else(String::new, |advice| format!("\n         it {advice}")),
-        unassigned = unassigned_nodes(report, &names, options),
+        unassigned = unassigned_nodes(status, &names, options),
         reason = serving_reason(status),
         directory = status.data_folder,
         health = health(&status.overall),
-        protection = report.protection.as_ref().map_or_else(String::new, protection),
-        relayed = relays::lines(&report.relayed_links, &names),
+        protection = status.protection.as_ref().map_or_else(String::new, protection),
+        relayed = relays::lines(&status.relayed_links, &names),
         migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),
-        shares = report.shares.as_ref().map_or_else(String::new, shares),
+        shares = status.shares.as_ref().map_or_else(String::new, shares),
         work = work::work(&status.work, &names),
         moves = shards::moves(status.moves.as_deref().unwrap_or_default(), &names),
-        healing = healing.map_or_else(String::new, |healing| status_lines(healing, &names)),
-        limit = uplink.background_limit_bytes_per_s.map_or_else(String::new, background_limit),
+        healing = status.healing.as_ref().map_or_else(String::new, |healing| status_lines(healing, &names)),
+        limit = status.background_limit_bytes_per_s.map_or_else(String::new, background_limit),
         disks = disks::table_of(&status.disks, &names),
         uploads = uploads::uploads(status.uploads.as_ref()),
         webhooks = webhooks::webhooks(&status.webhooks),
@@ -222,14 +209,14 @@ fn own_role(status: &admin::Status, options: &str) -> Option<String> {
 }
 
 /// A line for each other connected node without a role, and for each node that has data from an earlier layout.
-fn unassigned_nodes(report: &StatusReport, names: &Names<'_>, options: &str) -> String {
-    let advice = |node: &NodeStatus| match report.joining.contains(&node.id) {
+fn unassigned_nodes(status: &admin::Status, names: &Names<'_>, options: &str) -> String {
+    let advice = |node: &NodeStatus| match status.joining.contains(&node.id) {
         true => Some("is joining; if that does not finish, its log has the reason".to_owned()),
         false => without_role(node, options),
     };
-    let others = (report.status.nodes.iter()).filter(|node| node.state == LinkState::Connected);
+    let others = (status.nodes.iter()).filter(|node| node.state == LinkState::Connected);
     let others = others.filter_map(|node| Some((&node.id, advice(node)?)));
-    let former_owners = (report.former_owners.iter()).map(|node| (&node.id, node.summary.clone()));
+    let former_owners = (status.former_owners.iter()).map(|node| (&node.id, node.summary.clone()));
     let line = |(id, text): (&String, String)| format!("\n{}: {text}", names.with_id(id));
     others.chain(former_owners).map(line).collect()
 }
@@ -284,8 +271,8 @@ fn background_limit(bytes_per_s: u64) -> String {
     )
 }
 
-fn node_row(node: &NodeStatus, route: Option<String>, uplink: &Uplink) -> [String; 10] {
-    let link = uplink.to(&node.id);
+fn node_row(node: &NodeStatus, route: Option<String>, links: &[LinkStatus]) -> [String; 10] {
+    let link = LinkStatus::throughput_to(links, &node.id);
     let dash = || "-".to_owned();
     [
         short_id(&node.id).to_owned(),

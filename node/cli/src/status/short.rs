@@ -1,8 +1,6 @@
 //! The status on a terminal: the verdict, the problems, the tolerance and one table of nodes.
 
-use trellis_admin::{
-    LinkState, NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, StatusReport, free_for_blocks,
-};
+use trellis_admin::{LinkState, NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, free_for_blocks};
 use trellis_cluster::Job;
 
 use super::{own_role, protection, state, unassigned_nodes, verdict, work};
@@ -12,8 +10,7 @@ use crate::terminal::output::{bytes, format_duration, short_id, table};
 /// The time after its start within which a node notices the peers that were already unreachable.
 const DETECTION_MAX_S: u64 = 60;
 
-pub(super) fn to_text(report: &StatusReport, options: &str) -> String {
-    let status = &report.status;
+pub(super) fn to_text(status: &Status, options: &str) -> String {
     let names = Names::of(&status.nodes);
     // A node without a role matters only while it is connected.
     let is_shown = |node: &&NodeStatus| {
@@ -25,11 +22,11 @@ pub(super) fn to_text(report: &StatusReport, options: &str) -> String {
         "health   {verdict}{problems}{protection}{work}\n\n{nodes}{own_role}{unassigned}",
         verdict = verdict(status.overall.state),
         problems = problems(&Vec::from_iter(listed)),
-        protection = report.protection.as_ref().map_or_else(String::new, protection),
+        protection = status.protection.as_ref().map_or_else(String::new, protection),
         work = work::work(&copying(&status.work), &names),
         nodes = table(["NODE", "ZONE", "HOST", "STATE", "LATENCY", "FREE"], rows),
         own_role = own_role(status, options).map_or_else(String::new, |advice| format!("\nthis node {advice}")),
-        unassigned = unassigned_nodes(report, &names, options),
+        unassigned = unassigned_nodes(status, &names, options),
     )
 }
 

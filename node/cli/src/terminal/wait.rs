@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 use trellis_admin::{Client, ClientError, Status};
 use trellis_cluster::Amount;
 use trellis_env::Env;
@@ -62,20 +61,20 @@ impl Wait {
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let response = async { Client::connect(&data_dir).await?.get::<Value>("/v1/status").await };
+                let response = async { Client::connect(&data_dir).await?.get::<Status>("/v1/status").await };
                 let response = response.await;
                 let elapsed = clock.monotonic().saturating_sub(started);
                 let is_expired = elapsed >= timeout;
                 match response {
-                    Ok(json) => {
-                        let status = Status::deserialize(&json)?;
-                        let joining = json["joining"][0].as_str();
+                    Ok(status) => {
+                        let joining = status.joining.first().map(String::as_str);
                         let in_sync = status.is_settled() && joining.is_none();
                         if in_sync || is_expired {
                             drop(progress);
-                            let shares = &json["shares"];
-                            let is_converted = shares["waiting_blocks"] == 0 && shares["is_counted"] == true;
-                            if shares["code"].is_string() && !is_converted {
+                            if let Some(shares) = &status.shares
+                                && shares.code.is_some()
+                                && (shares.waiting_blocks > 0 || !shares.is_counted)
+                            {
                                 note("the conversion between copies and fragments may continue; see `trellis status`");
                             }
                             return self.finish(&status, joining, in_sync, elapsed);

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use trellis_admin::layout::{LayoutReport, Role};
 use trellis_admin::{
-    BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, ListedBucket, TokenSummary,
+    BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, ListedBucket, Status, TokenSummary,
 };
 use trellis_store::{KeyReport, KeySummary, SecretSummary};
 
@@ -162,8 +162,8 @@ async fn list_cluster_omissions(node: &mut Client, description: &mut Description
     if limits.default.is_some() || !limits.zones.is_empty() {
         description.omit("the limits on background traffic are omitted; see `trellis bandwidth show`");
     }
-    let status: Value = node.get("/v1/status/brief").await?;
-    if !status["healing"]["after_s"].is_null() {
+    let status: Status = node.get("/v1/status/brief").await?;
+    if status.healing.is_some_and(|healing| healing.after_s.is_some()) {
         description.omit("the period of automatic re-replication is omitted; see `trellis status`");
     }
     Ok(())

@@ -39,8 +39,8 @@ use crate::{
     Documents, Exposure, ForgetNode, ForgottenNode, HealingReport, ImportCheck, ImportState, ImportedSecret,
     InvitationResponse, KeySecret, MergeShards, NewAlias, NewBucket, NewBucketKey, NewHealingPeriod, NewHold,
     NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken,
-    NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, StatusReport, TokenSecret,
-    TokenSummary, VersioningReport,
+    NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, Status, TokenSecret, TokenSummary,
+    VersioningReport,
 };
 use crate::{
     BucketConfiguration, DeleteItems, DeletedItems, Endpoints, KeyDetails, KeyRename, ListedBucket, NewRedundancy,
@@ -266,11 +266,11 @@ post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy/preview", "Preview a 
 
 fn cluster() -> Vec<Route> {
     vec![
-        get::<StatusReport>(
+        get::<Status>(
             "/v1/status",
             "Get the status of the node and the cluster (`trellis status --json`)",
         ),
-        get::<StatusReport>(
+        get::<Status>(
             "/v1/status/brief",
             "Get a recent status without the details that cause most traffic (`trellis status --brief --json`)",
         ),

@@ -325,7 +325,7 @@ async fn space_obstacle(context: &AdminContext, preview: &Preview) -> Option<Str
         let (id, missing) = (node.id.to_string(), format_bytes(node.lacking_bytes));
         return Some(format!("node {id:.16} needs {missing} more capacity"));
     }
-    let status = context.status().await;
+    let status = context.full_status().await.status;
     let receives = |id: &String| preview.nodes.iter().any(|node| node.id == *id && node.gains > 0);
     let disk_problem = status.overall.problems.iter().find(|problem| {
         matches!(problem.kind, ProblemKind::DiskFull | ProblemKind::DiskStalled) && problem.node.iter().any(receives)

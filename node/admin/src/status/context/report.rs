@@ -27,7 +27,7 @@ use crate::status::peers::mismatch::find_mismatch;
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::completeness::Completeness;
 use crate::status::redundancy::copies;
-use crate::status::redundancy::shares::{ShareSurvey, SharesStatus};
+use crate::status::redundancy::shares::ShareSurvey;
 use crate::status::redundancy::survey::{self, Survey};
 use crate::status::redundancy::transition::{Transition, transition};
 use crate::status::redundancy::writes::write_outage;
@@ -35,34 +35,29 @@ use crate::status::verdict::next_step::Diagnosis;
 use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
 use crate::status::verdict::protection::{self, Protection};
 use crate::status::verdict::{Assessment, Facts, disks};
-use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, NodeStatus, Status, StorageStatus, storage};
+use crate::status::{LayoutStatus, NodeDisks, NodeStatus, Status, StorageStatus, storage};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;
 /// How long a status waits for records in the cluster, after which it uses those that it last read.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A status, with the results of the same survey that [`Status`] has no fields for.
+/// A status without the fields that `response.rs` adds, and the results of the same survey from which they follow.
 pub(crate) struct Assembled {
     pub status: Status,
     pub votes: Votes,
-    pub shares: Option<SharesStatus>,
     pub completeness: Completeness,
 }
 
 impl AdminContext {
     /// The current status, for which all nodes are queried.
-    pub async fn status(&self) -> Status {
-        self.full_status().await.status
-    }
-
     #[boxed]
     pub(crate) async fn full_status(&self) -> Assembled {
         let coordinator = self.coordinator();
         let survey = Survey::run(coordinator, cluster::assess_redundancy(coordinator));
         let (survey, storage, moves) = join3(survey, self.storage(), self.store().all_shard_moves()).await;
         let mut assembled = self.assemble(Some(Arc::new(survey)), storage).await;
-        let Assembled { status, shares, .. } = &mut assembled;
+        let status = &mut assembled.status;
         status.moves = moves;
         let older_peers = self.inner.components.mesh.older_peers().into_iter();
         status.older_nodes = older_peers
@@ -71,7 +66,7 @@ impl AdminContext {
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }
-        if let Some(shares) = shares.as_mut().filter(|shares| shares.code.is_some())
+        if let Some(shares) = status.shares.as_mut().filter(|shares| shares.code.is_some())
             && let Ok(Some((count, bytes))) = coordinator.env.timeout(RECORDS_TIMEOUT, self.coded_usage()).await
         {
             shares.describe_buckets(count, bytes);
@@ -111,7 +106,6 @@ impl AdminContext {
             status,
             votes,
             completeness,
-            ..
         } = assembled;
         let knowledge = &self.layouts().peer.knowledge;
         Protection::of(knowledge, status, votes, completeness, &links, has_no_backup)
@@ -239,8 +233,6 @@ impl AdminContext {
         let others = self.other_problems(has_quorum, facts.needs_adoption).await;
         facts.problems.extend(others.into_iter().map(Diagnosis::from));
         status.overall = Assessment::evaluate(&status, facts);
-        status.verdict = status.overall.state.into();
-        // Released commands compute their exit code from this field.
         let warnings = status
             .overall
             .problems
@@ -253,8 +245,8 @@ impl AdminContext {
             nodes: &status.nodes,
             readers: &votes.readers,
         };
+        status.shares = shares.status();
         Assembled {
-            shares: shares.status(),
             completeness: Completeness::of(redundancy),
             status,
             votes,
@@ -293,7 +285,15 @@ pub(super) fn surveyed_status(
         lost: None,
         console: None,
         overall: Assessment::default(),
-        verdict: LegacyVerdict::default(),
+        links: Vec::new(),
+        background_limit_bytes_per_s: None,
+        serving: true,
+        healing: None,
+        protection: None,
+        relayed_links: Vec::new(),
+        shares: None,
+        former_owners: Vec::new(),
+        joining: Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::status::peers::relays::LostRelay;
 use crate::status::{HealthState, LinkState, NodeRole, NodeStatus, Status};
 
 /// The reason why a cluster does not serve if its rejected nodes cannot be replaced.
-pub(super) const MOSTLY_RESTORED: &str =
+const MOSTLY_RESTORED: &str =
     "too many nodes are offline, or are rejected because their data directory is an older copy";
 
 /// The reason why this node does not serve, if there is one, followed by the problems with other nodes.

@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Problem {
     /// The stable code. Later versions may add codes.
-    #[serde(default)]
     pub code: ProblemCode,
     /// The severity, which follows from the code and the subject.
-    #[serde(default)]
     pub severity: Severity,
     /// The category, which is coarser than the code.
     pub kind: ProblemKind,
@@ -20,17 +18,16 @@ pub struct Problem {
     pub subject: Option<String>,
     /// A description of the problem.
     pub summary: String,
-    /// The next step for the operator. Only older versions omit it.
+    /// The next step for the operator.
     pub action: Option<String>,
 }
 
 /// How urgent a problem is.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
     /// An operator should act before requests or replicas are affected.
-    #[default]
     Warning,
     /// A node, a disk or some replicas are out of service.
     Error,
@@ -68,12 +65,11 @@ pub enum ProblemKind {
 macro_rules! codes {
     ($($(#[$attribute:meta])* $code:ident = $name:literal, $severity:ident, $kind:ident, $scope:ident;)*) => {
         /// The stable code of a problem.
-        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         pub enum ProblemCode {
             $($(#[$attribute])* #[serde(rename = $name)] $code,)*
-            /// The node runs another version, which reports no code or an unknown one.
-            #[default]
+            /// A code that this version does not know, from a node that runs a later one.
             #[serde(rename = "other", other)]
             Other,
         }
@@ -210,15 +206,6 @@ impl Severity {
             Severity::Error => "error",
             Severity::Critical => "critical",
         }
-    }
-}
-
-impl ProblemKind {
-    /// The lowest severity of this kind, for nodes that report none.
-    pub(super) fn least_severity(self) -> Severity {
-        let definitions = ProblemCode::ALL.iter().map(|code| code.definition());
-        let severities = definitions.filter_map(|(_, severity, kind, _)| (kind == self).then_some(severity));
-        severities.min().unwrap_or_default()
     }
 }
 

@@ -33,6 +33,8 @@ fn healthy() -> Status {
     let status = json!({
         "version": "", "id": "a", "data_folder": "/data", "uptime_seconds": 1,
         "health": {"state": "well", "reason": "ok"},
+        "overall": {"state": "healthy", "problems": []}, "serving": true, "work": [], "warnings": [], "webhooks": [],
+        "older_nodes": [], "links": [], "relayed_links": [], "former_owners": [], "joining": [],
         "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1},
         "nodes": [node("a", "this-node"), node("b", "connected"), node("c", "connected")],
         "disks": [disks("a"), disks("b"), disks("c")],
@@ -275,14 +277,10 @@ fn one_replica_on_several_disks_is_described_but_healthy() {
 }
 
 #[test]
-fn problems_of_other_versions_are_kept() {
-    let mut status = healthy();
-    let released = json!({"kind": "data-lost", "node": null, "summary": "", "action": null});
+fn problem_of_a_later_version_keeps_its_severity() {
     let later = json!({"code": "new", "severity": "error", "kind": "new", "summary": ""});
-    status.overall = serde_json::from_value(json!({"state": "degraded", "problems": [released, later]})).unwrap();
-    let problems = Assessment::of(&status).problems;
-    let severities = Vec::from_iter(problems.iter().map(|problem| problem.severity));
-    assert_eq!(severities, [Severity::Critical, Severity::Error]);
+    let problem: Problem = serde_json::from_value(later).unwrap();
+    assert_eq!((problem.code, problem.severity), (ProblemCode::Other, Severity::Error));
 }
 
 #[test]
@@ -318,13 +316,11 @@ proptest! {
 
     #[test]
     fn nothing_that_is_reported_as_wrong_is_healthy(status in from_choices(crate::encodings::status)) {
-        let Assessment { state, problems } = Assessment::of(&status);
+        let Assessment { state, problems } = Assessment::evaluate(&status, Facts::default());
         prop_assert_eq!(state == Verdict::Healthy, problems.is_empty());
         let mut baseline = healthy();
-        baseline.warnings = status.warnings;
-        prop_assert_eq!(Assessment::of(&baseline).problems.len(), baseline.warnings.len());
-        baseline.warnings.clear();
         baseline.copies.lacks = status.copies.lacks;
-        prop_assert!(baseline.copies.is_nothing_known_to_be_missing() || LegacyVerdict::of(&baseline) == LegacyVerdict::Ailing);
+        let state = Assessment::evaluate(&baseline, Facts::default()).state;
+        prop_assert!(baseline.copies.is_nothing_known_to_be_missing() || state == Verdict::Degraded);
     }
 }
