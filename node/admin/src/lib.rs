@@ -46,7 +46,7 @@ pub use api::access::import::{
 pub use api::access::key_names::{KeyRename, matching_keys};
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
-pub use api::access::me::{Me, MyBucket, MyFolder, MyStorage, Profile};
+pub use api::access::me::{MyBucket, MyFolder, MyStorage, Profile};
 pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
 pub use api::access::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
@@ -63,10 +63,10 @@ pub use api::buckets::shards::{MergeShards, SplitShard};
 pub use api::buckets::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
-pub use api::buckets::{BucketDetails, BucketReport, ListedBucket, NamedKey};
+pub use api::buckets::{BucketReport, ListedBucket, NamedKey};
 pub use api::buckets::{alias_name, bucket_name};
 pub use api::check_key_name;
-pub use api::operations::backups::{Backup, BackupReport, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
+pub use api::operations::backups::{BackupReport, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::operations::clock::ConfirmedDate;
 pub use api::operations::cluster_secret::{

@@ -18,7 +18,7 @@ use trellis_s3api::session::Session;
 use trellis_s3api::store::ObjectStore;
 use trellis_store::{Arrival, KeySummary};
 
-use crate::api::access::me::{Me, Profile};
+use crate::api::access::me::Profile;
 use crate::api::access::tokens::{self, TokenSummary};
 use crate::api::actor::Actor;
 use crate::api::{ME_PATH, openapi, owners, response, route, to_json};
@@ -243,7 +243,7 @@ impl AdminPages {
                 let token = tokens::find(context, token).await?.ok_or_else(invalid_token_error)?;
                 set_actor(format!("token {}", token.name));
                 match (method, path) {
-                    (&Method::GET, ME_PATH) => Ok(to_json(&Me::of_token(context, token))),
+                    (&Method::GET, ME_PATH) => Ok(to_json(&Profile::of_token(context, token))),
                     _ if token.scope.covers(method, path) => {
                         route(context, &Actor::of_token(&token), arrival, method, path, &request.body).await
                     }

@@ -17,7 +17,7 @@ use trellis_env::audit::{Via, local_user};
 use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_store::Arrival;
 
-use super::access::me::Me;
+use super::access::me::Profile;
 use super::actor::Actor;
 use super::operations::import_block::{IMPORT_BLOCK_PATH, IMPORT_MAX_BYTES};
 use super::{ME_PATH, openapi, percent_decode, response, route, to_json};
@@ -103,7 +103,7 @@ async fn respond(context: &AdminContext, uid: u32, request: Request<Incoming>) -
         audit.set_actor(local_user(uid, sudo_user.map(percent_decode).as_deref()));
     }
     let result = match (parts.method.as_str(), parts.uri.path()) {
-        ("GET", ME_PATH) => Ok(to_json(&Me::of_socket())),
+        ("GET", ME_PATH) => Ok(to_json(&Profile::of_socket())),
         ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
         (_, path) => route(context, &Actor::Socket, Arrival::Local, &parts.method, path, &body).await,
     };

@@ -24,10 +24,10 @@ pub(super) struct BackupFigures {
 pub(super) async fn collect_figures(context: &AdminContext) -> Option<Vec<BackupFigures>> {
     let backups = backups::list(context).await.ok()?;
     let figures = backups.into_iter().map(|backup| BackupFigures {
-        age_s: backup.runs.age_s(context.now_ms()),
+        age_s: backup.age_s(context.now_ms()),
         max_age_s: backup.max_age_s,
-        has_completed: backup.runs.complete_as_of_ms.is_some(),
-        name: backup.runs.name,
+        has_completed: backup.complete_as_of_ms.is_some(),
+        name: backup.name,
     });
     Some(figures.collect())
 }

@@ -129,10 +129,10 @@ async fn is_new_cluster(
 
 /// Whether a bucket is empty, and has only the settings that variables can give it.
 fn is_untouched(report: &BucketReport) -> bool {
-    let bucket = &report.details.summary;
+    let bucket = &report.summary;
     is_empty(bucket)
         && report.counts.is_some_and(|counts| counts.items == 0)
-        && report.details.settings.iter().all(|name| name == "cors")
+        && report.settings.iter().all(|name| name == "cors")
         && report.redundancy != BucketRedundancy::Coded
         && report.bucket_keys.is_empty()
         && bucket.aliases.is_empty()

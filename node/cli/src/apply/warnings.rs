@@ -71,13 +71,7 @@ pub(super) async fn print(
         if exists && (policy.is_some() || is_versioned) {
             let report: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
             is_versioned |= report.versioning.versioning.is_some();
-            if declared_policy.is_none()
-                && report
-                    .details
-                    .settings
-                    .iter()
-                    .any(|setting| setting == Setting::Policy.name())
-            {
+            if declared_policy.is_none() && report.settings.iter().any(|setting| setting == Setting::Policy.name()) {
                 let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
                 policy = stored.documents.policy;
             }

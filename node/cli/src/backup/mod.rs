@@ -86,13 +86,12 @@ fn format_list(backups: &[BackupReport]) -> String {
     if backups.is_empty() {
         return "No backup is recorded. See docs/operate/backup.md to set one up.".to_owned();
     }
-    let row = |report: &BackupReport| {
-        let backup = &report.runs;
+    let row = |backup: &BackupReport| {
         let absence = backup.failed_task().map_or("never", |_| "failed");
         let complete = backup.complete_as_of_ms.map_or_else(|| absence.to_owned(), utc_time);
         let max_age = backup
             .failed_task()
-            .map_or_else(|| format_duration(report.max_age_s), |_| String::new());
+            .map_or_else(|| format_duration(backup.max_age_s), |_| String::new());
         [backup.name.clone(), utc_time(backup.last_started_ms), complete, max_age]
     };
     table(

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use trellis_admin::{Backup as Record, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
+use trellis_admin::{BackupReport, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 use trellis_env::Env;
 use trellis_mirror::backup::Recording;
 use trellis_mirror::{Location, Profile, Report, send_signed};
@@ -104,11 +104,11 @@ impl RecordArgs {
             format!("/v1/backups/{name}/complete"),
             json!(CompleteRun { started_ms }),
         );
-        let _: Record = runtime.block_on(self.call(source, &route, Some(run))).map_err(error)?;
+        let _: BackupReport = runtime.block_on(self.call(source, &route, Some(run))).map_err(error)?;
         Ok(())
     }
 
-    async fn record_start(&self, source: &Location, name: &str) -> Result<Record, Failure> {
+    async fn record_start(&self, source: &Location, name: &str) -> Result<BackupReport, Failure> {
         let route = format!("/v1/backups/{name}/start");
         let run = json!(NewRun {
             max_age_s: self.max_age

@@ -18,8 +18,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{
-    BucketAccess, BucketConfiguration, BucketDetails, BucketReport, BucketSummary, ListedBucket, NewAlias, NewRight,
-    NodeStatus, RightSummary,
+    BucketAccess, BucketConfiguration, BucketReport, BucketSummary, ListedBucket, NewAlias, NewRight, NodeStatus,
+    RightSummary,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
@@ -288,12 +288,13 @@ struct ShardOutput {
 }
 
 fn details(bucket: &BucketReport) -> String {
-    let BucketDetails {
+    let BucketReport {
         summary,
         settings,
         policy_keys,
         website_scope,
-    } = &bucket.details;
+        ..
+    } = bucket;
     let status = bucket
         .versioning
         .versioning

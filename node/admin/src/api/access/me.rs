@@ -16,31 +16,6 @@ use trellis_store::KeySummary;
 use super::tokens::{Scope, TokenSummary};
 use crate::status::context::AdminContext;
 
-/// The identity and permissions of the caller.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Me {
-    /// The access key ID. Null if the caller uses a token or the local socket.
-    pub id: Option<String>,
-    /// The name of the access key or token.
-    pub name: String,
-    /// Whether the caller has full access to the admin API.
-    pub operator: bool,
-    /// The scope of the token, if the caller uses one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub scope: Option<Scope>,
-    /// Whether the caller may create buckets.
-    pub creates_buckets: bool,
-    /// The expiry time of the key, session or token, in milliseconds since the Unix epoch. Omitted if it never expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ends_ms: Option<u64>,
-    /// The URL of the S3 endpoint: the configured one, or else the address on which the node listens.
-    #[serde(default)]
-    pub s3: String,
-    /// The buckets that the access key may use.
-    pub buckets: Vec<MyBucket>,
-}
-
 /// The caller's permissions in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -61,8 +36,25 @@ pub struct MyBucket {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Profile {
-    #[serde(flatten)]
-    pub me: Me,
+    /// The access key ID. Null if the caller uses a token or the local socket.
+    pub id: Option<String>,
+    /// The name of the access key or token.
+    pub name: String,
+    /// Whether the caller has full access to the admin API.
+    pub operator: bool,
+    /// The scope of the token, if the caller uses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+    /// Whether the caller may create buckets.
+    pub creates_buckets: bool,
+    /// The expiry time of the key, session or token, in milliseconds since the Unix epoch. Omitted if it never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_ms: Option<u64>,
+    /// The URL of the S3 endpoint: the configured one, or else the address on which the node listens.
+    #[serde(default)]
+    pub s3: String,
+    /// The buckets that the access key may use.
+    pub buckets: Vec<MyBucket>,
     /// Whether a policy restricts the caller, which can then use no other route. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
@@ -125,20 +117,19 @@ impl Profile {
         identity: Option<&Identity>,
         facts: &Context,
     ) -> Result<Profile, StoreError> {
-        let mut profile = Profile::default();
         let Some(identity) = identity else {
             let id = AccessKey(key.id.clone());
             let (buckets, caller) = (context.store().buckets_of(&id).await?, Caller::Key(id));
-            profile.me = Me::of_key(context, key);
-            profile.me.buckets = buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect();
+            let mut profile = Profile::without_buckets(context, key);
+            profile.buckets = buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect();
             return profile.with_storage(context).await;
         };
         let mut buckets = context.store().all_buckets().await?;
         let is_reachable = |bucket: &BucketInfo| key.parent.is_none() || key.is_for_bucket(&hex(&bucket.id.0));
         buckets.retain(|bucket| is_reachable(bucket) && identity.sees(bucket, facts));
+        let mut profile = Profile::without_buckets(context, key);
         profile.restricted = identity.is_restricted();
-        profile.me = Me::of_key(context, key);
-        profile.me.operator &= !profile.restricted;
+        profile.operator &= !profile.restricted;
         for bucket in &buckets {
             profile.add_bucket(bucket, identity, facts);
         }
@@ -147,11 +138,11 @@ impl Profile {
 
     /// Adds the usage of the buckets that the caller can use as a whole, but that `GET /v1/buckets` does not show to it.
     async fn with_storage(mut self, context: &AdminContext) -> Result<Profile, StoreError> {
-        let shared: BTreeSet<String> = (self.me.buckets.iter())
+        let shared: BTreeSet<String> = (self.buckets.iter())
             .filter(|bucket| (bucket.reads || bucket.writes) && (self.restricted || !bucket.owns))
             .map(|bucket| bucket.name.clone())
             .collect_tree();
-        if self.me.operator || shared.is_empty() {
+        if self.operator || shared.is_empty() {
             return Ok(self);
         }
         let is_shared = |bucket: &BucketInfo| shared.contains(bucket.name.as_str());
@@ -168,8 +159,8 @@ impl Profile {
     /// Adds the caller's session, if it has one.
     pub(crate) fn with_session(mut self, session: Option<&Session>) -> Profile {
         let Some(session) = session else { return self };
-        self.me.operator &= session.is_of_role();
-        self.me.ends_ms = Some(self.me.ends_ms.unwrap_or(u64::MAX).min(session.expires_ms));
+        self.operator &= session.is_of_role();
+        self.ends_ms = Some(self.ends_ms.unwrap_or(u64::MAX).min(session.expires_ms));
         self.session = Some(MySession {
             name: session.name.clone(),
             subject: session.subject().map(str::to_owned),
@@ -182,7 +173,7 @@ impl Profile {
         let folders = identity.folders(bucket, facts);
         let root = folders.iter().find(|folder| folder.prefix.is_empty());
         let (reads, writes) = root.map_or((false, false), |root| (root.reads, root.writes));
-        self.me.buckets.push(MyBucket {
+        self.buckets.push(MyBucket {
             name: bucket.name.to_string(),
             created_ms: bucket.created.ms(),
             owns: bucket.owner.as_str() == identity.id,
@@ -199,41 +190,38 @@ impl Profile {
             writes: folder.writes,
         }));
     }
-}
 
-impl Me {
     /// The identity of a caller on the admin socket.
-    pub(crate) fn of_socket() -> Me {
-        Me {
+    pub(crate) fn of_socket() -> Profile {
+        Profile {
             operator: true,
-            ..Me::default()
+            ..Profile::default()
         }
     }
 
     /// The identity of a caller with a token.
-    pub(crate) fn of_token(context: &AdminContext, token: TokenSummary) -> Me {
-        Me {
+    pub(crate) fn of_token(context: &AdminContext, token: TokenSummary) -> Profile {
+        Profile {
             s3: context.s3().to_owned(),
             name: token.name,
             operator: token.scope == Scope::All,
             creates_buckets: token.scope != Scope::Read,
             scope: Some(token.scope),
             ends_ms: Some(token.ends_ms),
-            ..Me::default()
+            ..Profile::default()
         }
     }
 
     /// The identity of a caller with an access key, without its buckets.
-    fn of_key(context: &AdminContext, key: KeySummary) -> Me {
-        Me {
-            buckets: Vec::new(),
+    fn without_buckets(context: &AdminContext, key: KeySummary) -> Profile {
+        Profile {
             id: Some(key.id),
             name: key.name,
             operator: key.operator,
-            scope: None,
             creates_buckets: key.creates_buckets,
             ends_ms: key.ends_ms,
             s3: context.s3().to_owned(),
+            ..Profile::default()
         }
     }
 }

@@ -85,7 +85,7 @@ pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) ->
 
 /// One bucket with its current settings and usage.
 pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketSummary, AdminError> {
-    Ok(details(context, bucket).await?.details.summary)
+    Ok(details(context, bucket).await?.summary)
 }
 
 /// Adds aliases, usage and the names of keys to buckets.
@@ -119,10 +119,10 @@ async fn describe_all(
     Ok((buckets.into_iter().map(describe).collect(), keys))
 }
 
-/// A bucket with its permissions, usage and settings.
+/// A bucket with its permissions, usage, settings, versioning state and Object Lock configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BucketDetails {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketDetails"))]
+pub struct BucketReport {
     /// The fields that bucket listings also contain.
     #[serde(flatten)]
     pub summary: BucketSummary,
@@ -134,14 +134,6 @@ pub struct BucketDetails {
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "crate::schemas::WebsiteScope"))]
     pub website_scope: WebsiteScope,
-}
-
-/// A bucket with its permissions, usage, settings, versioning state and Object Lock configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketDetails"))]
-pub struct BucketReport {
-    #[serde(flatten)]
-    pub details: BucketDetails,
     #[serde(flatten)]
     pub versioning: BucketVersioning,
     /// Whether the bucket has several shards, or a move between shards is in progress.
@@ -212,17 +204,14 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
         key: key.0,
     };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
-    let details = BucketDetails {
-        settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
-        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
-        website_scope: website_scope(bucket, &settings),
-        summary,
-    };
     let versioning = BucketVersioning::of(&settings);
     let map = context.store().cached_shard_map(bucket);
     let is_sharded = map.shards().len() > 1 || map.current_move().is_some();
     Ok(BucketReport {
-        details,
+        settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
+        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
+        website_scope: website_scope(bucket, &settings),
+        summary,
         versioning,
         is_sharded,
         website_url: context.website_url(bucket.name.as_str()),

@@ -21,10 +21,10 @@ const BACKUPS_MAX: usize = 256;
 /// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same default.
 const DEFAULT_MAX_AGE_S: u64 = 60 * 3600;
 
-/// The runs of one backup. All times are in milliseconds since the Unix epoch.
+/// The runs of one backup, and the limit on its age. All times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BackupRuns"))]
-pub struct Backup {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backup"))]
+pub struct BackupReport {
     /// The name of the backup.
     pub name: String,
     /// The start of the first run.
@@ -33,16 +33,8 @@ pub struct Backup {
     pub last_started_ms: u64,
     /// The start of the latest complete run, which copied everything written before it. Null if no run has completed.
     pub complete_as_of_ms: Option<u64>,
-}
-
-/// The runs of one backup, and the limit on its age. All times are in milliseconds since the Unix epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backup"))]
-pub struct BackupReport {
-    #[serde(flatten)]
-    pub runs: Backup,
     /// The age in seconds at which the backup is reported as old. The latest run has set it.
-    // Nodes of 0.4.0 and earlier ignore this field, and drop it when they record a run.
+    // The records that 0.4.0 and earlier versions stored lack this field.
     #[serde(default = "default_max_age_s")]
     pub max_age_s: u64,
 }
@@ -120,7 +112,7 @@ impl MaintenanceTask {
     }
 }
 
-impl Backup {
+impl BackupReport {
     /// The name of the backup and of the command, if this records a failed command.
     pub fn failed_task(&self) -> Option<(&str, &str)> {
         self.name.split_once('.')
@@ -156,7 +148,7 @@ pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Re
     let max_age_s = NewRun::parse(body)?.max_age_s.unwrap_or(DEFAULT_MAX_AGE_S);
     NewRun::check_max_age(max_age_s).map_err(invalid)?;
     let backups = list(context).await?;
-    if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.runs.name != name) {
+    if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.name != name) {
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
@@ -166,14 +158,13 @@ pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Re
 async fn record_start(context: &AdminContext, name: &str, max_age_s: u64) -> Result<BackupReport, AdminError> {
     let now_ms = context.now_ms();
     let record_start = |previous: Option<BackupReport>| {
-        let previous = previous.map(|backup| backup.runs);
-        let runs = Backup {
+        Ok(BackupReport {
             name: name.to_owned(),
-            first_started_ms: previous.as_ref().map_or(now_ms, |runs| runs.first_started_ms),
+            first_started_ms: previous.as_ref().map_or(now_ms, |backup| backup.first_started_ms),
             last_started_ms: now_ms,
-            complete_as_of_ms: previous.and_then(|runs| runs.complete_as_of_ms),
-        };
-        Ok(BackupReport { runs, max_age_s })
+            complete_as_of_ms: previous.and_then(|backup| backup.complete_as_of_ms),
+            max_age_s,
+        })
     };
     update(context, name, record_start).await
 }
@@ -181,7 +172,7 @@ async fn record_start(context: &AdminContext, name: &str, max_age_s: u64) -> Res
 pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRun) -> Result<BackupReport, AdminError> {
     let record_completion = |previous: Option<BackupReport>| {
         let mut backup = previous.ok_or_else(|| not_found_error(name))?;
-        backup.runs.complete_as_of_ms = Some(run.started_ms);
+        backup.complete_as_of_ms = Some(run.started_ms);
         Ok(backup)
     };
     let backup = update(context, name, record_completion).await?;
@@ -252,13 +243,9 @@ mod tests {
 
     #[test]
     fn records_and_requests_of_earlier_releases_have_the_default_limit() {
-        let released = r#"{"name":"a","first_started_ms":1,"last_started_ms":2,"complete_as_of_ms":null}"#;
-        let backup: BackupReport = serde_json::from_str(released).unwrap();
+        let stored = r#"{"name":"a","first_started_ms":1,"last_started_ms":2,"complete_as_of_ms":null}"#;
+        let backup: BackupReport = serde_json::from_str(stored).unwrap();
         assert_eq!(backup.max_age_s, 60 * 3600);
-        assert_eq!(
-            serde_json::from_slice::<Backup>(&to_json(&backup)).unwrap(),
-            backup.runs
-        );
         let limit = |body: &str| NewRun::parse(body.as_bytes()).unwrap().max_age_s;
         assert_eq!(["", "null", "{}"].map(limit), [None; 3]);
         assert_eq!(limit(r#"{"max_age_s": 7200}"#), Some(7200));
@@ -267,11 +254,12 @@ mod tests {
     #[test]
     fn age_is_reset_only_by_a_complete_run() {
         let age_s = |complete_as_of_ms| {
-            let backup = Backup {
+            let backup = BackupReport {
                 name: "offsite".to_owned(),
                 first_started_ms: 10_000,
                 last_started_ms: 99_000,
                 complete_as_of_ms,
+                max_age_s: DEFAULT_MAX_AGE_S,
             };
             backup.age_s(100_000)
         };

@@ -74,8 +74,7 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn backup_problem(report: &BackupReport, now_ms: u64) -> Option<Problem> {
-    let backup = &report.runs;
+pub(crate) fn backup_problem(backup: &BackupReport, now_ms: u64) -> Option<Problem> {
     if let Some((name, task)) = backup.failed_task() {
         let noun = if task == "create" { "run" } else { task };
         let summary = format!("the last {noun} of backup {name} failed");
@@ -90,7 +89,7 @@ pub(crate) fn backup_problem(report: &BackupReport, now_ms: u64) -> Option<Probl
             ProblemCode::BackupFailing,
             format!("no run of backup {name} has completed in {hours} hours"),
         ),
-        Some(_) if backup.age_s(now_ms) >= report.max_age_s => (
+        Some(_) if backup.age_s(now_ms) >= backup.max_age_s => (
             ProblemCode::BackupOld,
             format!("the last complete run of backup {name} started {hours} hours ago"),
         ),

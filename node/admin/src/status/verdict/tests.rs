@@ -250,13 +250,14 @@ fn disk_is_filling_unless_other_files_fill_it_and_the_data_can_still_double() {
 fn backup_is_a_problem_although_failing_runs_keep_starting() {
     let code_with_limit = |complete_as_of_ms, hours: u64, max_age_s| {
         let now_ms = hours * 3_600_000;
-        let runs = crate::Backup {
+        let backup = crate::BackupReport {
             name: "offsite".to_owned(),
             first_started_ms: 0,
             last_started_ms: now_ms,
             complete_as_of_ms,
+            max_age_s,
         };
-        protection::backup_problem(&crate::BackupReport { runs, max_age_s }, now_ms).map(|problem| problem.code)
+        protection::backup_problem(&backup, now_ms).map(|problem| problem.code)
     };
     let code = |complete_as_of_ms, hours| code_with_limit(complete_as_of_ms, hours, 60 * 3600);
     let weekly = |hours| code_with_limit(Some(0), hours, 192 * 3600);
