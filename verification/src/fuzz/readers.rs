@@ -56,7 +56,7 @@ pub(super) fn admin_requests(data: &[u8]) {
     let [newest, ..] = all_layouts();
     let mut staged = check_json_round_trip::<Staged>(data).unwrap_or_default();
     if let Some(change) = check_json_round_trip::<Change>(data)
-        && let Err(error) = staged.take(&newest, &node_names(&newest), &BTreeSet::new(), change)
+        && let Err(error) = staged.stage(&newest, &node_names(&newest), &BTreeSet::new(), change)
     {
         assert!(!error.to_string().is_empty());
     }

@@ -104,7 +104,7 @@ pub(super) fn admin_requests() -> Vec<Vec<u8>> {
     let mut staged = Staged::default();
     for change in changes.clone() {
         staged
-            .take(newest, &node_names(newest), &BTreeSet::new(), change)
+            .stage(newest, &node_names(newest), &BTreeSet::new(), change)
             .expect("its nodes are known");
     }
     let force = Force {

@@ -1,6 +1,6 @@
 //! Metrics for the node's disks and their usage.
 //!
-//! Metrics and the fields of [`StorageStatus`] keep their released names: `taking` is the set of writes that the node
+//! In the metrics and the fields of [`StorageStatus`], `taking` is the set of writes that the node
 //! accepts, and `returning` is the reclaimable space.
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::{StorageStatus, UploadsStatus};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct DirectoryLabels {
-    /// The path of the directory. The field's name is the released name of the label.
+    /// The path of the directory. The name of the field is that of the label.
     folder: String,
 }
 

@@ -308,8 +308,9 @@ mod tests {
         let status = json!({
             "version": "", "id": "a", "data_folder": "", "uptime_seconds": 86_400,
             "health": {"state": "well", "reason": "ok"},
-            "overall": {"state": "healthy", "problems": []}, "serving": true, "disks": [], "work": [], "warnings": [], "webhooks": [],
-            "older_nodes": [], "links": [], "relayed_links": [], "former_owners": [], "joining": [],
+            "overall": {"state": "healthy", "problems": []}, "serving": true, "disks": [], "work": [],
+            "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
+            "relayed_links": [], "former_owners": [], "joining": [],
             "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4},
             "nodes": nodes,
             "copies": {

@@ -1,6 +1,6 @@
 //! Replication status for operators: converts [`Redundancy`] to a form with node IDs and ages.
 //!
-//! In the released names of these types, *copies* are replicas, and a *lack* is the data that one node is missing for
+//! In the names of these types, *copies* are replicas, and a *lack* is the data that one node is missing for
 //! one reason.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! The state of the migration to the newest layout. All commands use this one definition of completion.
 //!
-//! A *share* in the released field names is one replica of a row or block partition.
+//! A *share* in the field names is one replica of a row or block partition.
 //!
 //! A layout is *active* while quorums must include its replicas. A replica is *synced* once its data has been copied to
 //! the node that the layout assigns it to.

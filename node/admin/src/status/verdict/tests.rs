@@ -33,8 +33,9 @@ fn healthy() -> Status {
     let status = json!({
         "version": "", "id": "a", "data_folder": "/data", "uptime_seconds": 1,
         "health": {"state": "well", "reason": "ok"},
-        "overall": {"state": "healthy", "problems": []}, "serving": true, "work": [], "warnings": [], "webhooks": [],
-        "older_nodes": [], "links": [], "relayed_links": [], "former_owners": [], "joining": [],
+        "overall": {"state": "healthy", "problems": []}, "serving": true, "work": [],
+        "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
+        "relayed_links": [], "former_owners": [], "joining": [],
         "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1},
         "nodes": [node("a", "this-node"), node("b", "connected"), node("c", "connected")],
         "disks": [disks("a"), disks("b"), disks("c")],
