@@ -4,7 +4,7 @@
 //! Each function generates a value from `Choices`, a sequence of random bytes. `one_of` lists the variants of an enum
 //! as a chain: its closure maps each variant to the next, so the compiler checks that none is omitted.
 
-use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
+use proptest::prelude::{any, prop_assert, proptest};
 use trellis_cluster::WorkerReport;
 use trellis_cluster::folder::NodeName;
 use trellis_env::choices::{Choices, assert_json_round_trip};
@@ -174,12 +174,6 @@ proptest! {
         let key = KeySecret { id, name, secret };
         let json = serde_json::to_string(&key).unwrap();
         prop_assert!(serde_json::from_str::<KeySecret>(&json).unwrap() == key);
-    }
-
-    #[test]
-    fn default_key_request_has_only_the_fields_of_the_first_version(name in any::<String>()) {
-        let request = serde_json::to_value(NewKeyName { name: name.clone(), creates_buckets: true, operator: false }).unwrap();
-        prop_assert_eq!(request, serde_json::json!({ "name": name }));
     }
 
     #[test]

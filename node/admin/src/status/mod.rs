@@ -431,24 +431,16 @@ pub struct InvitationResponse {
 pub struct NewKeyName {
     /// The name of the access key.
     pub name: String,
-    /// Whether the key may create buckets; true if omitted. The first version of Trellis rejects this field.
-    #[serde(default = "default_true", skip_serializing_if = "is_true")]
+    /// Whether the key may create buckets; true if omitted.
+    #[serde(default = "default_true")]
     pub creates_buckets: bool,
     /// Whether the key has full access to the admin API; false if omitted.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default)]
     pub operator: bool,
 }
 
 fn default_true() -> bool {
     true
-}
-
-fn is_true(value: &bool) -> bool {
-    *value
-}
-
-fn is_false(value: &bool) -> bool {
-    !value
 }
 
 /// A change to the global permissions of an access key. At least one field is required.

@@ -25,7 +25,7 @@ pub struct RelayedLinkStatus {
 }
 
 /// Replaces the keys with node IDs, in the order of `nodes`.
-pub(super) fn relayed_links(links: &[RelayedLink], nodes: &[NodeStatus]) -> Vec<RelayedLinkStatus> {
+pub(crate) fn relayed_links(links: &[RelayedLink], nodes: &[NodeStatus]) -> Vec<RelayedLinkStatus> {
     let ids = |keys: Vec<&PeerId>| {
         let keys = Vec::from_iter(keys.into_iter().map(PeerId::to_string));
         let matching = nodes
