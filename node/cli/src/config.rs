@@ -13,8 +13,8 @@ use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeName;
 use trellis_config::variables::DATA_DIR;
 use trellis_config::{
-    Config, Generated, Generation, HostsGeneration, InitialLayout, generate, generate_for_hosts, parse_listen,
-    partitions, write_cluster_secret,
+    Generated, Generation, HostsGeneration, InitialLayout, generate, generate_for_hosts, parse_listen, partitions,
+    write_cluster_secret,
 };
 use trellis_env::{Env, boxed};
 use trellis_spec::layout::assign::NODES_MAX;
@@ -142,7 +142,7 @@ impl Check {
         let default =
             (system_config.exists() && path_variable(DATA_DIR).is_none()).then_some(system_config.as_os_str());
         let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
-        let (config, file) = Config::load_optional(argument)?;
+        let (config, file) = trellis_config::Config::load_optional(argument)?;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {

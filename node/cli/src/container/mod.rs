@@ -76,7 +76,7 @@ async fn start(command: &[OsString]) -> CliResult {
     }
     let (mut file, path) = server.load().inspect_err(|_| messages.print())?;
     messages.log();
-    let mut setup = apply_setup_variables(&variables, &mut file.node)?;
+    let mut setup = apply_setup_variables(&variables, &mut file)?;
     // A node that has just used its invitation may not have met the inviting node yet.
     setup.inviting_node = setup.inviting_node.filter(|_| !is_new);
     let result = serve(signals, reloads, file, path, setup).await;

@@ -26,7 +26,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between two updates of the members, because a migration changes the layouts' state often.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The `problem` of a revoked node.
+/// The `problem` of a revoked node, by which clients of the status recognise it.
 const REVOKED: &str = "the node is revoked";
 
 /// The state from which the warnings are derived.
@@ -43,6 +43,13 @@ struct ExpectedPeers {
     members: BTreeSet<PeerId>,
     /// The removed nodes that have been connected ever since they were members. The operator has yet to stop them.
     departing: BTreeSet<PeerId>,
+}
+
+impl NodeStatus {
+    /// Whether the node is revoked, so that it can never connect again.
+    pub fn is_revoked(&self) -> bool {
+        self.problem.as_deref() == Some(REVOKED)
+    }
 }
 
 impl AdminContext {
