@@ -333,9 +333,8 @@ fn variables_of_the_first_start_take_effect_later_or_are_reported() {
 #[test]
 fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
     let mut container = Container::new();
-    let mut node = container.start(&[("TRELLIS_BUCKETS", "uploads,private,shared")]);
+    let node = container.start(&[("TRELLIS_BUCKETS", "uploads,private,shared")]);
     // Only a key that is not an operator key has child keys.
-    node.wait_for_log("make the first access key an operator");
     container.run("key deny app --operator");
     let (admin, body) = (
         Endpoint::new(&url(container.port + 3)),
@@ -375,10 +374,7 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
 #[test]
 fn changed_variables_that_cannot_take_effect_are_reported_with_the_next_step() {
     let mut container = Container::new();
-    let mut node = container.start(&[("TRELLIS_PUBLIC_BUCKETS", "uploads")]);
-    // The variables are recorded before this step.
-    node.wait_for_log("make the first access key an operator");
-    stop(node);
+    stop(container.start(&[("TRELLIS_PUBLIC_BUCKETS", "uploads")]));
 
     container.command.env("TRELLIS_CLUSTER_SECRET", "12".repeat(32));
     let error = container.error();

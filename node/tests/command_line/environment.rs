@@ -62,7 +62,7 @@ fn bucket_names(data: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Waits until the first access key is an operator key, which is the last step of a cluster's first start.
+/// Waits until the first access key exists, as an operator key.
 fn wait_until_key_is_operator(node: &mut Process, data: &Path) {
     node.wait_until("the key is an operator key", || {
         json(&["key", "list", "--json", "--data", text(data)])[0]["operator"] == true

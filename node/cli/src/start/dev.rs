@@ -25,11 +25,11 @@ use trellis_s3api::tls::{Certificates, UnusableCertificate};
 use trellis_spec::layout::assign::AssignError;
 use trellis_spec::layout::{Layout, Member, initial};
 use trellis_storage::RowsError;
-use trellis_store::{KeyError, NewKey};
+use trellis_store::{KeyError, NewKey, Provenance};
 
 use super::certificate::certificate;
 use super::doubtful_variables;
-use super::first_start::{Deferred, FirstStart};
+use super::first_start::{Deferred, FIRST_KEY_RIGHTS, FirstStart};
 use crate::start::front::{AdminPort, Ports, local_address, url};
 use crate::start::node::{Node, Settings, Setup, StartError, listen};
 
@@ -282,13 +282,13 @@ impl DevCluster {
         }
         let (store, mut deferred) = (self.nodes[0].store().clone(), Deferred::default());
         let requested = first_start.import_key(&store, "dev", &mut deferred).await?;
-        let key = self.access_key(requested.cloned(), &mut deferred).await?;
+        let key = self.access_key(requested.cloned()).await?;
         let owner = &requested.unwrap_or(&key).id;
         let created = first_start.create_buckets(&store, "dev", owner, &mut deferred).await;
         created.map_err(DevError::Buckets)?;
         let task_env = env.clone();
         let finish = async move { deferred.finish(&task_env, &store).await };
-        env.spawner.spawn("operator", Box::pin(finish));
+        env.spawner.spawn("first-start", Box::pin(finish));
         credentials::write_with_ca_bundle(&self.credentials, &key, &self.endpoints[0], region, authority)?;
         // Scripts wait for the S3 endpoints, so they are written last.
         for (file, urls) in [
@@ -303,7 +303,7 @@ impl DevCluster {
 
     /// The access key for `credentials.env`: the requested key or the key of an earlier run, if it is valid, and
     /// otherwise a new key.
-    async fn access_key(&self, requested: Option<NewKey>, deferred: &mut Deferred) -> Result<NewKey, DevError> {
+    async fn access_key(&self, requested: Option<NewKey>) -> Result<NewKey, DevError> {
         let store = self.nodes[0].store();
         for key in requested.into_iter().chain(credentials::read(&self.credentials)?) {
             let signer = store.signer(&key.id).await?;
@@ -311,13 +311,14 @@ impl DevCluster {
                 return Ok(key);
             }
         }
-        let key = store.create_key("dev", true).await?;
+        let key = store
+            .create_key_from("dev", FIRST_KEY_RIGHTS, Provenance::default())
+            .await?;
         audit::automatic(
             "trellis dev",
             "create the first access key",
             json!({ "id": key.id.as_str() }),
         );
-        deferred.new_operator = Some(key.id.clone());
         Ok(key)
     }
 }

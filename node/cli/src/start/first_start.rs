@@ -22,13 +22,17 @@ use trellis_store::{
 };
 
 use super::bucket_variables::{Applier, BucketVariables, report_still_public};
-use super::operator::make_operator;
 use super::variable_history::{Observation, Verdict};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(5);
 const KEY_NAME: &str = "first";
+/// The permissions of a cluster's first access key.
+pub(super) const FIRST_KEY_RIGHTS: KeyRights = KeyRights {
+    creates_buckets: true,
+    operator: true,
+};
 /// The kind of the entries (small replicated records) that list the created buckets, so that a restart does not
 /// recreate a deleted bucket.
 const CREATED_BUCKETS: &str = "first-bucket";
@@ -45,10 +49,12 @@ pub(crate) struct FirstStart {
     bucket_variables: BucketVariables,
 }
 
-/// Work that the first requests do not depend on, and that therefore must not delay readiness.
+/// Records that could not be written, for example on a full disk. No request depends on them, so they do not delay
+/// readiness.
 #[derive(Default)]
 pub(super) struct Deferred {
-    pub(super) new_operator: Option<AccessKey>,
+    /// The key that this start has created.
+    new_key: Option<AccessKey>,
     unrecorded_buckets: Vec<BucketName>,
     unrecorded_variables: Vec<Observation>,
 }
@@ -140,16 +146,16 @@ impl FirstStart {
     ) -> Result<Option<&NewKey>, KeyError> {
         let Some(key) = &self.key else { return Ok(None) };
         if !store.is_key_id_used(&key.id).await? {
-            // The key is noted for the operator role before it is imported, because an import can take effect even if
-            // it fails or reports that the key exists.
-            deferred.new_operator = Some(key.id.clone());
+            // The key is noted before it is imported, because an import can take effect even if it fails or reports
+            // that the key exists.
+            deferred.new_key = Some(key.id.clone());
             let name = unused_key_name(store).await?;
             let outcome = store
-                .import_key(&name, key, KeyRights::default(), Provenance::default(), Arrival::Local)
+                .import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local)
                 .await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
                 tracing::warn!(%reason, "neither the first access key nor its buckets are created");
-                deferred.new_operator = None;
+                deferred.new_key = None;
                 return Ok(None);
             }
             if outcome? == ImportOutcome::Created {
@@ -202,11 +208,13 @@ impl FirstStart {
                 Err(StoreError::BucketAlreadyOwnedByYou | StoreError::BucketAlreadyExists) => {}
                 Err(error) => return Err(error),
             }
-            deferred.unrecorded_buckets.push(bucket.clone());
+            if record_bucket(store, bucket).await.is_err() {
+                deferred.unrecorded_buckets.push(bucket.clone());
+            }
         }
         let (applier, mut observations) = (Applier { store, node, owner }, Vec::new());
         if !self.buckets.is_empty() {
-            let is_new_key = deferred.new_operator.as_ref() == Some(owner);
+            let is_new_key = deferred.new_key.as_ref() == Some(owner);
             observations.push(self.transfer_buckets(&applier, is_new_key).await?);
         }
         self.bucket_variables
@@ -339,6 +347,15 @@ async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: 
     Ok(())
 }
 
+/// Records that a bucket of the variables has been created.
+async fn record_bucket(store: &ClusterStore, bucket: &BucketName) -> Result<(), StoreError> {
+    let record = Some(Blob::from(&[][..]));
+    store
+        .change_entry(CREATED_BUCKETS, bucket.as_str(), None, record)
+        .await?;
+    Ok(())
+}
+
 impl Deferred {
     /// Records the value of a variable now if possible, so that a change after the shortest run is detected.
     async fn record(&mut self, store: &ClusterStore, observation: Observation) {
@@ -347,12 +364,11 @@ impl Deferred {
         }
     }
 
-    /// Records the buckets and the variables, and makes the key an operator key.
+    /// Retries the records until they are written.
     #[boxed]
     pub(super) async fn finish(self, env: &Env, store: &ClusterStore) {
         for bucket in &self.unrecorded_buckets {
-            let record = || store.change_entry(CREATED_BUCKETS, bucket.as_str(), None, Some(Blob::from(&[][..])));
-            while let Err(error) = record().await {
+            while let Err(error) = record_bucket(store, bucket).await {
                 tracing::debug!(%error, %bucket, "cannot record the creation of a bucket yet");
                 env.clock.sleep(RECORD_RETRY_DELAY).await;
             }
@@ -362,9 +378,6 @@ impl Deferred {
                 tracing::debug!(%error, "cannot record the value of a variable yet");
                 env.clock.sleep(RECORD_RETRY_DELAY).await;
             }
-        }
-        if let Some(key) = &self.new_operator {
-            make_operator(env, store, key).await;
         }
     }
 }

@@ -12,7 +12,6 @@ mod keychain_restore;
 mod listening;
 mod memory_limit;
 pub mod node;
-mod operator;
 pub(crate) mod peer_listener;
 pub mod preflight;
 pub(crate) mod provisional;

@@ -153,8 +153,7 @@ fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
     up.env("TRELLIS_ACCESS_KEY_ID", "app")
         .env("TRELLIS_SECRET_ACCESS_KEY", SECRET);
     let mut node = Process::spawn(up.env("TRELLIS_BUCKETS", "files"), &log_file);
-    let is_logged = || std::fs::read_to_string(&log_file).unwrap().contains("key an operator");
-    node.wait_until("the first key is an operator", is_logged);
+    node.wait_until_healthy(&format!("http://{s3}"));
     ok(&["bucket", "quota", "files", "--objects", "7", "--data", text(&data)]);
     let log = node.log();
     assert_logged_once(&log, &["actor=\"user ", "via=\"offline\"", "action=\"trellis up\""]);
