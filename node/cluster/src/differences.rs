@@ -91,9 +91,8 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
     let scope = match replica.rows().has_purged_during_comparison(place.partition) {
         // Replicas purge one after another. A repair would restore the tombstones, and interrupt the purge.
         true => without_old_tombstones(coordinator),
-        // Older releases include old tombstones only in the digests for a sync, so this round requests that kind of
-        // digest.
-        false => DigestScope::Everything,
+        // Another round of the same digests excludes writes that were still in flight.
+        false => DigestScope::ALL_ROWS,
     };
     Some(second.and(compare_once(coordinator, place, scope).await?))
 }

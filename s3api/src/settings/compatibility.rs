@@ -1,8 +1,7 @@
 //! The compatibility mode of a bucket whose applications were written for MinIO or Garage.
 //!
 //! The mode is a bucket tag, so that S3 clients can set it, and mirrors and backups preserve it. It only makes requests
-//! succeed. The bucket stays private through its ownership controls and its public access block, which nodes of earlier
-//! releases enforce too.
+//! succeed. The bucket stays private through its ownership controls and its public access block.
 
 use super::{Setting, Settings};
 use crate::object::ObjectKey;

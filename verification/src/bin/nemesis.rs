@@ -43,7 +43,7 @@ enum Workload {
     Chain,
     /// A mix of all operations on a few keys. With `--fault kill` this is the crash loop.
     ///
-    /// K2V clients run as well, unless `--attach` is given or a binary has no K2V API.
+    /// K2V clients run as well, unless `--attach` is given.
     Mixed,
     /// Buckets are deleted while other clients write to them.
     Buckets,

@@ -36,8 +36,7 @@ pub(super) fn for_new_bucket(request_headers: &HeaderMap) -> Result<Option<Conte
     }
 }
 
-/// Adds the header that reports the configuration. Earlier releases ignore the request header, and do not send this
-/// one.
+/// Adds the header that reports the configuration.
 pub(super) fn with_header(response: S3Response, addressing: Option<ContentAddressing>) -> S3Response {
     let value = addressing.map(|addressing| if addressing.allow_delete { DELETABLE } else { PERMANENT });
     response.opt_header(HeaderName::from_static(HEADER), value)

@@ -87,6 +87,6 @@ mod tests {
         let mut expected = Pairs::of(&[Feature::Versions, Feature::Locks, Feature::Layouts].into());
         expected.add_all(&Pairs::of(&[Feature::K2v, Feature::Layouts].into()));
         assert_eq!(pairs, expected);
-        assert!(!pairs.is_complete() && pairs.to_string().starts_with("4 of 136 pairs"));
+        assert!(!pairs.is_complete() && pairs.to_string().starts_with("4 of 120 pairs"));
     }
 }

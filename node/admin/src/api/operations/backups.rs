@@ -2,7 +2,7 @@
 //!
 //! The records are stored in the cluster, so every node reports them, wherever the command runs. A `trellis backup`
 //! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
-//! metrics and nodes of earlier releases then report too.
+//! metrics then report too.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};

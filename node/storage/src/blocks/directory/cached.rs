@@ -16,7 +16,7 @@ use crate::files::FileHandle;
 
 /// The maximum number of idle buffers that are kept for reuse.
 const FREE_BUFFERS_MAX: usize = 32;
-/// A larger buffer is not kept. Only nodes of earlier releases request that much at once.
+/// A larger buffer is not kept.
 const FREE_BUFFER_MAX_BYTES: usize = (1 << 20) + CHUNK_BYTES;
 
 /// An open block file that was recently found in the page cache.
