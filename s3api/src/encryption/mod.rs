@@ -8,7 +8,8 @@
 //! Every store provides a key ring, assigns a stream ID to each part
 //! ([`encrypt_part`](crate::store::multipart::encrypt_part)), reuses stored bytes for a copy only if both objects have
 //! the same key ([`CopyObject::key`](crate::store::CopyObject::key)), and writes no object whose key was deleted
-//! ([`check_key_exists`]). The rest depends on the [`Scheme`], which the store chooses ([`KeyRing::scheme`]):
+//! ([`check_key_exists`]). The rest depends on the [`Scheme`]. New objects and uploads get [`Scheme::Gcm`], but
+//! stored ones can have either:
 //!
 //! * With [`Scheme::Ctr`], the store decrypts with [`BodyKey::decrypt`].
 //! * With [`Scheme::Gcm`], it assigns a stream ID to each object ([`Body::set_stream`](crate::body::Body::set_stream))
@@ -54,9 +55,6 @@ pub trait KeyRing: Send + Sync {
     /// Returns the named key in the given version, for decryption. Without a version, returns the newest one, provided
     /// that the key may encrypt new data. Returns `None` if there is no such key.
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError>;
-
-    /// The scheme for new objects. Only a store that implements [`Scheme::Gcm`] may return it.
-    fn scheme(&self) -> Scheme;
 
     /// Fills `bytes` with cryptographically secure random data.
     fn fill_random(&self, bytes: &mut [u8]);

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::{ClusterKey, KeyRing, Scheme};
+use super::{ClusterKey, KeyRing};
 use crate::error::StoreError;
 
 /// A key ring that has no keys, and only supplies random bytes.
@@ -13,10 +13,6 @@ pub(crate) struct EmptyRing;
 impl KeyRing for EmptyRing {
     async fn cluster_key(&self, _: &str, _: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         Ok(None)
-    }
-
-    fn scheme(&self) -> Scheme {
-        Scheme::Gcm
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {

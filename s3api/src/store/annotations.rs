@@ -15,7 +15,7 @@ use super::scan::Page;
 use super::{Reader, read_as_body};
 use crate::body::Body;
 use crate::checksum::Algorithm;
-use crate::encryption::{KeyRing, Seal, UnsealError};
+use crate::encryption::{KeyRing, Scheme, Seal, UnsealError};
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::{Metadata, ObjectInfo};
@@ -159,7 +159,7 @@ pub async fn seal(ring: &dyn KeyRing, object: &Metadata, text: Body) -> Result<(
     };
     let wrapping_key = ring.cluster_key(name, None).await?;
     let wrapping_key = wrapping_key.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
-    let (seal, key) = Seal::new(ring, ring.scheme(), method, &wrapping_key);
+    let (seal, key) = Seal::new(ring, Scheme::Gcm, method, &wrapping_key);
     let metadata = Metadata {
         beside: seal.to_internal_metadata(),
         ..Metadata::default()

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::Coordinator;
 use trellis_env::seeded::NodeRules;
-use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey};
+use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Seal, SecretKey};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_s3api::settings::encryption::Defaults;
@@ -149,10 +149,6 @@ impl EncryptionKeys {
 impl KeyRing for EncryptionKeys {
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         self.key_version(name, version).await
-    }
-
-    fn scheme(&self) -> Scheme {
-        Scheme::Gcm
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use trellis_s3api::body::Body;
-use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, Method, Seal};
+use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, Method, Scheme, Seal};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
@@ -19,15 +19,29 @@ use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_ok, key, pa
 const SIZES: [usize; 3] = [0, 100, (2 << 20) + 17];
 
 pub(crate) async fn run(suite: &mut Suite<'_>) {
-    suite.case("encrypted objects are stored unreadable", objects).await;
-    suite.case("encrypted parts are stored unreadable", parts).await;
+    let cases = [
+        (
+            Scheme::Gcm,
+            "encrypted objects are stored unreadable",
+            "encrypted parts are stored unreadable",
+        ),
+        (
+            Scheme::Ctr,
+            "objects in counter mode stay readable",
+            "uploads in counter mode can be completed",
+        ),
+    ];
+    for (scheme, objects_case, parts_case) in cases {
+        suite.case(objects_case, |fixture| objects(fixture, scheme)).await;
+        suite.case(parts_case, |fixture| parts(fixture, scheme)).await;
+    }
 }
 
 impl Fixture<'_> {
-    async fn seal(&self, metadata: &mut Metadata) -> Result<BodyKey, String> {
+    async fn seal(&self, scheme: Scheme, metadata: &mut Metadata) -> Result<BodyKey, String> {
         let cluster_key = check_ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
         let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
-        let (seal, key) = Seal::new(self.store, self.store.scheme(), Method::Cluster, &wrapping_key);
+        let (seal, key) = Seal::new(self.store, scheme, Method::Cluster, &wrapping_key);
         metadata.beside = seal.to_internal_metadata();
         Ok(key)
     }
@@ -89,7 +103,7 @@ impl Fixture<'_> {
         )?;
         check_bytes("the copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
         let mut other_metadata = Metadata::default();
-        let other_key = self.seal(&mut other_metadata).await?;
+        let other_key = self.seal(Scheme::Gcm, &mut other_metadata).await?;
         let copied = self.copy(self.open(name).await?, other_metadata, Some(other_key)).await;
         check_ok("copy with another key", copied)?;
         check_bytes("that copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
@@ -99,12 +113,12 @@ impl Fixture<'_> {
     }
 }
 
-async fn objects(fixture: Fixture<'_>) -> CaseResult {
+async fn objects(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
     for size in SIZES {
         let bytes = pattern(size, 5);
         let plain = check_ok("write unencrypted", fixture.put("plain", bytes.clone()).await)?;
         let mut put = PutObject::default();
-        let body_key = fixture.seal(&mut put.metadata).await?;
+        let body_key = fixture.seal(scheme, &mut put.metadata).await?;
         let body = Body::from_bytes(bytes.clone()).encrypted(Some(&body_key));
         let (store, origin) = (fixture.store, &fixture.origin);
         let written = check_ok(
@@ -123,9 +137,9 @@ async fn objects(fixture: Fixture<'_>) -> CaseResult {
     Ok(())
 }
 
-async fn parts(fixture: Fixture<'_>) -> CaseResult {
+async fn parts(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
     let mut new_upload = NewUpload::default();
-    fixture.seal(&mut new_upload.metadata).await?;
+    fixture.seal(scheme, &mut new_upload.metadata).await?;
     let upload = check_ok("initiate", fixture.initiate("a", new_upload).await)?;
     let first_size = usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + 5;
     let bytes = pattern(first_size + 1000, 7);

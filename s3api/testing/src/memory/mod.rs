@@ -21,7 +21,7 @@ use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::access::identity::Identity;
 use trellis_s3api::body::{Body, ByteStream, stream_of};
 use trellis_s3api::bucket::{Access, AccessKey, BucketCreation, BucketName, Credential, Grant, Rate, Secret};
-use trellis_s3api::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, Scheme, SecretKey, Stream};
+use trellis_s3api::encryption::{BodyKey, ClusterKey, DEFAULT_KEY, KeyRing, SecretKey, Stream};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES, Timestamp};
@@ -76,7 +76,7 @@ impl MemoryStore {
     pub fn stored(&self, bucket: &BucketName, key: &ObjectKey) -> Option<Vec<u8>> {
         let state = self.state();
         let object = state.buckets.get(bucket)?.object((key, None)).ok()?;
-        Some(object.slice(0..object.info.size, None).concat())
+        Some(object.stored(0..object.info.size).concat())
     }
 
     /// Adds an access key that may create buckets.
@@ -169,7 +169,10 @@ impl ObjectReader for MemoryReader {
     }
 
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
-        stream_of(self.object.slice(range, self.key.as_ref()))
+        match &self.key {
+            Some(key) => self.object.decrypt(range, key),
+            None => stream_of(self.object.stored(range)),
+        }
     }
 }
 
@@ -185,11 +188,6 @@ impl KeyRing for MemoryStore {
             version: u32::try_from(version).unwrap_or(u32::MAX),
             secret,
         }))
-    }
-
-    fn scheme(&self) -> Scheme {
-        // Counter mode keeps the length, so the stored bytes can be sliced like the plaintext.
-        Scheme::Ctr
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
@@ -213,7 +211,11 @@ async fn collect_object(metadata: Metadata, body: Body) -> Result<Object, StoreE
     };
     Ok(Object {
         info,
-        segments: vec![Segment { stream, bytes }],
+        segments: vec![Segment {
+            stream,
+            size: digests.size,
+            bytes,
+        }],
         annotations: BTreeMap::new(),
     })
 }

@@ -21,7 +21,7 @@ use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_s3api::settings::{Settings, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use trellis_s3api::store::multipart::{PartInfo, encrypt_part, prepare_part};
+use trellis_s3api::store::multipart::{PartInfo, encrypt_part, open_upload, prepare_part};
 use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
 use trellis_s3api::store::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
@@ -233,9 +233,12 @@ impl ObjectStore for MemoryStore {
         let mut state = self.state();
         let upload = state.upload_mut(bucket, &target.key, &target.upload)?;
         let stream = Stream::Part(id);
-        upload
-            .parts
-            .insert(target.number, (part.clone(), Segment { stream, bytes }));
+        let segment = Segment {
+            stream,
+            size: digests.size,
+            bytes,
+        };
+        upload.parts.insert(target.number, (part.clone(), segment));
         Ok(part)
     }
 
@@ -260,6 +263,10 @@ impl ObjectStore for MemoryStore {
         complete: CompleteUpload,
     ) -> Result<Written, StoreError> {
         let _guard = self.pause_lock.read().await;
+        let metadata = self.state().bucket(bucket)?.upload_metadata(key, &complete.upload);
+        if let (Some(metadata), Some(customer_key)) = (metadata, &complete.customer_key) {
+            open_upload(self, &metadata, Some(customer_key)).await?;
+        }
         let (upload, condition) = (&complete.upload, &complete.condition);
         let result = self
             .state()

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trellis_s3api::access::identity::Identity;
 use trellis_s3api::access::owner_of;
+use trellis_s3api::body::{ByteStream, stream_of};
 use trellis_s3api::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, Caller, Credential, access};
-use trellis_s3api::encryption::{BodyKey, SecretKey, Stream};
+use trellis_s3api::encryption::{BodyKey, Scheme, SecretKey, Stream, StreamId, StreamRange};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey, PART_MIN_BYTES, Timestamp};
@@ -59,6 +60,8 @@ pub(crate) struct Object {
 #[derive(Debug, Clone)]
 pub(super) struct Segment {
     pub(super) stream: Stream,
+    /// The size of the plaintext.
+    pub(super) size: u64,
     pub(super) bytes: Bytes,
 }
 
@@ -285,24 +288,59 @@ impl Object {
         }
     }
 
-    /// The chunks of the object's content in `range`, decrypted if `key` is given.
-    pub(super) fn slice(&self, range: Range<u64>, key: Option<&BodyKey>) -> Vec<Bytes> {
-        let mut chunks = Vec::new();
-        let mut start = 0_u64;
-        for Segment { stream, bytes } in &self.segments {
-            let end = start + bytes.len() as u64;
-            let (from, to) = (range.start.max(start), range.end.min(end));
+    /// The segments that overlap `range`, each with the offsets of the overlap in its plaintext.
+    fn overlaps(&self, range: Range<u64>) -> Vec<(&Segment, Range<u64>)> {
+        let mut overlaps = Vec::new();
+        let mut start = 0;
+        for segment in &self.segments {
+            let from = range.start.max(start);
+            let to = range.end.min(start + segment.size);
             if from < to {
-                let index = |position: u64| usize::try_from(position - start).unwrap_or(bytes.len());
-                let chunk = bytes.slice(index(from)..index(to));
-                chunks.push(match key {
-                    Some(key) => key.decrypt(*stream, from - start, chunk),
-                    None => chunk,
-                });
+                overlaps.push((segment, from - start..to - start));
             }
-            start = end;
+            start += segment.size;
         }
-        chunks
+        overlaps
+    }
+
+    /// The stored bytes at the offsets of `range`, which are ciphertext if the object is encrypted.
+    pub(super) fn stored(&self, range: Range<u64>) -> Vec<Bytes> {
+        let overlaps = self.overlaps(range).into_iter();
+        overlaps.map(|(segment, range)| segment.slice(range)).collect()
+    }
+
+    /// The plaintext in `range` of an encrypted object.
+    pub(super) fn decrypt(&self, range: Range<u64>, key: &BodyKey) -> ByteStream {
+        let mut chunks = Vec::new();
+        let mut stream_ranges = Vec::new();
+        for (segment, range) in self.overlaps(range) {
+            if key.scheme() == Scheme::Ctr {
+                chunks.push(key.decrypt(segment.stream, range.start, segment.slice(range)));
+                continue;
+            }
+            let id = match segment.stream {
+                Stream::Whole => StreamId::default(),
+                Stream::Part(id) => id,
+            };
+            let stream_range = StreamRange {
+                id,
+                size: segment.size,
+                range,
+            };
+            chunks.push(segment.slice(stream_range.stored()));
+            stream_ranges.push(stream_range);
+        }
+        match key.scheme() {
+            Scheme::Ctr => stream_of(chunks),
+            Scheme::Gcm => Box::pin(key.decrypt_ranges(stream_ranges, stream_of(chunks))),
+        }
+    }
+}
+
+impl Segment {
+    fn slice(&self, range: Range<u64>) -> Bytes {
+        let index = |offset: u64| usize::try_from(offset).expect("the bytes are in memory");
+        self.bytes.slice(index(range.start)..index(range.end))
     }
 }
 

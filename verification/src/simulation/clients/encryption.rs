@@ -2,7 +2,7 @@
 //! so the history is the same as without encryption.
 
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, KeyRing, Method, Seal, UnsealError, is_encrypted};
+use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, KeyRing, Method, Scheme, Seal, UnsealError, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectInfo};
 use trellis_s3api::store::Reader;
@@ -27,7 +27,7 @@ impl Encryption {
         }
         let cluster_key = store.cluster_key(DEFAULT_KEY, None).await?;
         let cluster_key = cluster_key.ok_or_else(|| StoreError::Internal("there is no default key".to_owned()))?;
-        let (seal, key) = Seal::new(store, store.scheme(), Method::Cluster, &cluster_key);
+        let (seal, key) = Seal::new(store, Scheme::Gcm, Method::Cluster, &cluster_key);
         metadata.beside.extend(seal.to_internal_metadata());
         Ok(Some(key))
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use async_trait::async_trait;
-use trellis_s3api::encryption::{BodyKey, ClusterKey, KeyRing, Scheme};
+use trellis_s3api::encryption::{BodyKey, ClusterKey, KeyRing};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
 use trellis_s3api::store::{ByteStream, ObjectReader};
@@ -15,10 +15,6 @@ use crate::data::object::OpenObject;
 impl KeyRing for ClusterStore {
     async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
         self.encryption_keys.key_version(name, version).await
-    }
-
-    fn scheme(&self) -> Scheme {
-        self.encryption_keys.scheme()
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {

@@ -194,7 +194,6 @@ fn is_rejected<T>(result: &Result<T, StoreError>) -> bool {
 fn rows_hold_no_checksum_etag_or_key_digest() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        assert_eq!(cluster.stores[0].scheme(), Scheme::Gcm);
         let named_key = Method::Named {
             id: DEFAULT_KEY.to_owned(),
             bucket_key: false,

@@ -10,7 +10,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::bucket::BucketInfo;
 use crate::encryption::{
     ALGORITHM, BUCKET_KEY, BodyKey, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, CustomerKey, DEFAULT_KEY, KEY_ID,
-    Method, Seal, UnsealError, response_headers,
+    Method, Scheme, Seal, UnsealError, response_headers,
 };
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
@@ -101,10 +101,11 @@ pub(crate) async fn seal_copy(
         (None, Some(customer)) => customer.into_wrapping_key(),
         (None, None) => return Err(Code::InternalError.into()),
     };
-    let scheme = server.store.scheme();
-    let reusable = source
-        .filter(|(seal, _)| (&seal.method, seal.version, seal.scheme()) == (&method, wrapping_key.version, scheme));
-    let (seal, key) = reusable.unwrap_or_else(|| Seal::new(&*server.store, scheme, method, &wrapping_key));
+    // A copy of an object in counter mode is encrypted again, because that mode does not authenticate.
+    let reusable = source.filter(|(seal, _)| {
+        (&seal.method, seal.version, seal.scheme()) == (&method, wrapping_key.version, Scheme::Gcm)
+    });
+    let (seal, key) = reusable.unwrap_or_else(|| Seal::new(&*server.store, Scheme::Gcm, method, &wrapping_key));
     metadata.beside.append(&mut seal.to_internal_metadata());
     Ok(Some(key))
 }
