@@ -266,11 +266,6 @@ impl Workers {
         self.update(job, |work| work.steps_done += 1);
     }
 
-    /// Adds to the amount of processed data.
-    pub fn record_processed(&self, job: Job, amount: Amount) {
-        self.update(job, |work| work.done = work.done.plus(amount));
-    }
-
     /// Sets the number of steps that remain after those in progress.
     pub fn set_remaining_steps(&self, job: Job, steps: usize) {
         self.update(job, |work| {
