@@ -86,7 +86,7 @@ pub fn check(
             writeln!(out, "    {explanation}")?;
         }
         if let Some(failure) = report.failure {
-            let trail = shortest_trail(&*world, strategy).unwrap_or(failure.way);
+            let trail = shortest_trail(&*world, strategy).unwrap_or(failure.counterexample);
             // Only the first counterexample is saved, because a later one would overwrite it.
             print_trail(out, (claim.name, &size.title()), &*world, &trail, save.take())?;
         } else if !report.never.is_empty() {
@@ -107,7 +107,7 @@ pub fn check(
 fn shortest_trail(world: &dyn AnyWorld, strategy: Search) -> Option<Trail<Value>> {
     const MAX_STATES: usize = 1_000_000;
     match strategy {
-        Search::Exhaustive => Some(world.search(Search::Nearest(MAX_STATES)).failure?.way),
+        Search::Exhaustive => Some(world.search(Search::Nearest(MAX_STATES)).failure?.counterexample),
         Search::Nearest(_) | Search::Plain(_) | Search::Strides | Search::Walks { .. } | Search::Biased { .. } => None,
     }
 }
@@ -169,7 +169,7 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
             total += 1;
             caught += usize::from(report.failure.is_some());
             if let (Some(_), Some(failure)) = (only_name, report.failure) {
-                print_trail(out, (claim.name, mutant.name), &*world, &failure.way, save)?;
+                print_trail(out, (claim.name, mutant.name), &*world, &failure.counterexample, save)?;
             }
         }
     }

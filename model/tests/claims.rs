@@ -4,8 +4,8 @@
 //! [`STATES_MAX`] states: it omits larger sizes, shortens random walks, and replays a saved counterexample instead of a
 //! long search for one.
 //!
-//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
-//! counterexample. A size's `particulars` are the configuration of its world.
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
+//! is its counterexample. A size's `particulars` are the configuration of its world.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -246,7 +246,7 @@ fn assert_violated(claim: &Claim, world: &str, report: &Report) {
         panic!("{} is not violated in {world}", claim.name);
     };
     // A transcript is the result of replaying the steps in their saved form.
-    if let Counterexample::Told(text) = &failure.way {
+    if let Counterexample::Transcript(text) = &failure.counterexample {
         assert!(text.contains("\nviolated: "), "{world} is not replayed: {text}");
     }
 }

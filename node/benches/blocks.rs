@@ -22,7 +22,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use trellis_env::Random;
-use trellis_storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataFolder};
+use trellis_storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataDirectory};
 
 const BLOCKS: usize = 128;
 const BLOCK_BYTES: usize = 1 << 20;
@@ -96,7 +96,7 @@ fn noise() -> Vec<Block> {
 }
 
 fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, label: &str, input: &[Block]) {
-    let dir = DataFolder::open(home).unwrap();
+    let dir = DataDirectory::open(home).unwrap();
     let config = match level {
         None => BlocksConfig::default(),
         Some(compression_level) => BlocksConfig {

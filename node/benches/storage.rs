@@ -23,7 +23,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use trellis_env::Random;
-use trellis_storage::{Change, DataFolder, DiskRows, OpenReport, Rows, RowsConfig};
+use trellis_storage::{Change, DataDirectory, DiskRows, OpenReport, Rows, RowsConfig};
 
 const ROW_BYTES: usize = 1024;
 const WRITE_TIME: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ fn main() {
     let home = argument
         .map_or_else(std::env::temp_dir, PathBuf::from)
         .join(format!("bench-{}", std::process::id()));
-    let dir = DataFolder::open(&home).unwrap();
+    let dir = DataDirectory::open(&home).unwrap();
     measure_raw_sync(&home);
     let rows = Arc::new(open(&dir).0);
     println!("empty: {}", memory());
@@ -67,7 +67,7 @@ impl Random for Counter {
     }
 }
 
-fn open(dir: &DataFolder) -> (DiskRows, OpenReport) {
+fn open(dir: &DataDirectory) -> (DiskRows, OpenReport) {
     let config = RowsConfig {
         min_free_bytes: 0,
         reserve_bytes: 0,
@@ -182,7 +182,7 @@ fn measure_reads(rows: &DiskRows, written: u64) {
     println!("scan of {found} rows of {ROW_BYTES} bytes: {:.1?}", start.elapsed());
 }
 
-fn reopen(dir: &DataFolder, label: &str) -> DiskRows {
+fn reopen(dir: &DataDirectory, label: &str) -> DiskRows {
     let start = Instant::now();
     let (rows, report) = open(dir);
     println!(

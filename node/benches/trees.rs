@@ -27,7 +27,7 @@ use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
 use trellis_spec::register::{Accepted, Content, OpId, Request};
 use trellis_spec::row::{BucketId, BucketName, Row};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
+use trellis_storage::{BlockFiles, BlockSetup, DataDirectory, DiskRows, RowsConfig};
 
 const ROWS: u64 = 20_000;
 const WRITERS: u64 = 64;
@@ -89,7 +89,7 @@ struct Node {
 
 impl Node {
     fn open(home: &std::path::Path) -> Self {
-        let (env, dir) = (Env::real(), DataFolder::open(home).unwrap());
+        let (env, dir) = (Env::real(), DataDirectory::open(home).unwrap());
         let (rows, _) = DiskRows::open(&dir, RowsConfig::default(), env.random.clone()).unwrap();
         let blocks = BlockFiles::open(&dir, &BlockSetup::default(), env.random.as_ref()).unwrap();
         let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);

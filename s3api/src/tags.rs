@@ -7,7 +7,7 @@ use crate::http::xml::schema::{group, text};
 use crate::http::xml::{Element, Schema};
 use crate::object::Metadata;
 
-/// The header that sets the tags of an object, and the entry of the internal metadata ([`Metadata::beside`]) that
+/// The header that sets the tags of an object, and the entry of the internal metadata ([`Metadata::internal`]) that
 /// stores them.
 pub const HEADER: &str = "x-amz-tagging";
 /// The maximum number of tags on an object.
@@ -59,7 +59,7 @@ pub enum InvalidTags {
 impl Tags {
     /// The tags of an object.
     pub fn from_metadata(metadata: &Metadata) -> Tags {
-        let text = metadata.beside.get(HEADER);
+        let text = metadata.internal.get(HEADER);
         text.and_then(|text| Tags::decode(text)).unwrap_or_default()
     }
 

@@ -67,7 +67,7 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
 
     /// The runs whose snapshots can be restored, oldest first.
     pub fn snapshots(&self) -> Vec<Id> {
-        let counts = |run| self.is_valid(run, Kind::Snapshot) || R::lacks(Flaw::CancelledBackupCounts);
+        let counts = |run| self.is_valid(run, Kind::Snapshot) || R::has_flaw(Flaw::CancelledBackupCounts);
         let snapshots = self.select(|run, kind| kind == Kind::Snapshot && counts(run));
         snapshots.into_iter().map(|(run, _)| run).collect()
     }
@@ -82,13 +82,13 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
 
     /// Whether a run may reuse the files of a base. The listing must follow the write of the run's start record.
     pub fn confirms(&self, (run, kind): (Id, Kind)) -> bool {
-        self.is_valid(run, kind) || R::lacks(Flaw::BackupBaseUnconfirmed)
+        self.is_valid(run, kind) || R::has_flaw(Flaw::BackupBaseUnconfirmed)
     }
 
     /// The unfinished runs that a prune may cancel, because a later run has a snapshot.
     pub fn superseded(&self) -> Vec<Id> {
         let newest = self.snapshots().pop();
-        let is_older = |run| Some(run) < newest || R::lacks(Flaw::NewestBackupCancelled);
+        let is_older = |run| Some(run) < newest || R::has_flaw(Flaw::NewestBackupCancelled);
         let starts = self.select(|run, kind| kind == Kind::Start && self.is_unfinished(run) && is_older(run));
         starts.into_iter().map(|(run, _)| run).collect()
     }
@@ -98,25 +98,25 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
         self.select(|run, kind| match kind {
             Kind::Start | Kind::Checkpoint(_) => !self.is_unfinished(run),
             Kind::Snapshot => !self.is_valid(run, kind),
-            Kind::Cancellation => R::lacks(Flaw::BackupCancellationDeleted),
+            Kind::Cancellation => R::has_flaw(Flaw::BackupCancellationDeleted),
         })
     }
 
     /// The records that can be deleted to free the files of runs that have ended without a snapshot. This needs no
     /// cancellation, and so no free space, because such a run writes nothing more.
     pub fn abandoned(&self, has_ended: impl Fn(Id) -> bool) -> Vec<(Id, Kind)> {
-        let has_ended = |run| has_ended(run) || R::lacks(Flaw::RunningBackupAbandoned);
+        let has_ended = |run| has_ended(run) || R::has_flaw(Flaw::RunningBackupAbandoned);
         self.select(|run, kind| matches!(kind, Kind::Start | Kind::Checkpoint(_)) && has_ended(run))
     }
 
     /// The records whose files must be kept.
     pub fn roots(&self) -> Vec<(Id, Kind)> {
-        let is_ignored = |kind| kind == Kind::Start && R::lacks(Flaw::ReusedBackupFilesPruned);
+        let is_ignored = |kind| kind == Kind::Start && R::has_flaw(Flaw::ReusedBackupFilesPruned);
         self.select(|run, kind| self.is_valid(run, kind) && !is_ignored(kind))
     }
 
     /// Whether a data file of the run `writer` can be deleted. The file must have been listed before the records.
     pub fn is_garbage(&self, writer: Id, is_used_by_root: bool) -> bool {
-        !is_used_by_root && (!self.is_unfinished(writer) || R::lacks(Flaw::NewBackupFilesPruned))
+        !is_used_by_root && (!self.is_unfinished(writer) || R::has_flaw(Flaw::NewBackupFilesPruned))
     }
 }

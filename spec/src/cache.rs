@@ -56,7 +56,7 @@ impl Validity {
 
     /// Decides how a request uses the value, and records the start of a revalidation.
     pub fn on_use<R: Rules>(&mut self, now: Duration, lifetime: Duration) -> Use {
-        let is_recent = |started| now.saturating_sub(started) < lifetime || R::lacks(Flaw::OldRevalidationJoined);
+        let is_recent = |started| now.saturating_sub(started) < lifetime || R::has_flaw(Flaw::OldRevalidationJoined);
         match self.revalidation {
             _ if self.age(now) < lifetime => Use::Valid,
             Revalidation::Possible => {
@@ -74,9 +74,9 @@ impl Validity {
         if self.revalidation != Revalidation::Started(started) {
             return false;
         }
-        let is_confirmed = is_unchanged || R::lacks(Flaw::ChangedRowsConfirmValue);
+        let is_confirmed = is_unchanged || R::has_flaw(Flaw::ChangedRowsConfirmValue);
         *self = match is_confirmed {
-            true if R::lacks(Flaw::RenewedFromEndOfReads) => Validity::new(now, true),
+            true if R::has_flaw(Flaw::RenewedFromEndOfReads) => Validity::new(now, true),
             true => Validity::new(started, true),
             false => Validity::new(self.read_at, false),
         };
@@ -86,5 +86,5 @@ impl Validity {
 
 /// Whether the response of a request that has used an expired value waits for the revalidation.
 pub fn withholds_response<R: Rules>() -> bool {
-    !R::lacks(Flaw::RespondsBeforeConfirmation)
+    !R::has_flaw(Flaw::RespondsBeforeConfirmation)
 }

@@ -15,7 +15,7 @@ use crate::version::{State, Version, VersionId};
 pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
     match state {
         BucketState::Active => open,
-        BucketState::Deleting { .. } | BucketState::Deleted if R::lacks(Flaw::RestoredGateOpen) => open,
+        BucketState::Deleting { .. } | BucketState::Deleted if R::has_flaw(Flaw::RestoredGateOpen) => open,
         BucketState::Deleting { .. } | BucketState::Deleted => open.combined(Gate::Closed),
     }
 }
@@ -25,14 +25,14 @@ pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
 /// `copy` on another replica can be older. If both have the same ballot, the copy is preferred, because that keeps the
 /// replicas' digests equal.
 pub fn newest<V, R: Rules>(derived: Accepted<V>, copy: Option<Accepted<V>>) -> Accepted<V> {
-    let copy = copy.filter(|copy| copy.ballot >= derived.ballot || R::lacks(Flaw::OlderCopyRestored));
+    let copy = copy.filter(|copy| copy.ballot >= derived.ballot || R::has_flaw(Flaw::OlderCopyRestored));
     copy.unwrap_or(derived)
 }
 
 /// The replacement for a partition's [ceiling](crate::register::corrupt). A replica accepts no new stamp that is
 /// further ahead of its clock than `skew_us`.
 pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
-    match R::lacks(Flaw::RestoredCeilingIgnoresSkew) {
+    match R::has_flaw(Flaw::RestoredCeilingIgnoresSkew) {
         true => Stamp::new(now_us, 0),
         false => Stamp::new(now_us.saturating_add(skew_us), 0),
     }
@@ -42,7 +42,7 @@ pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
 /// replica has purged, even if its clock was set back since. The clock covers watermarks that it received from others.
 /// A watermark that is too high only causes retries.
 pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
-    match R::lacks(Flaw::RestoredWatermarkTrustsClock) {
+    match R::has_flaw(Flaw::RestoredWatermarkTrustsClock) {
         true => Stamp::new(now_us, 0),
         false => Stamp::new(now_us.max(ceiling.time.saturating_add(1)), 0),
     }
@@ -52,7 +52,7 @@ pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
 /// deadline that never passes, and no [proof](crate::block::Dead) covers it. Without a replacement, the block would be
 /// deleted once its other references were dropped.
 pub fn reference<R: Rules>(block: BlockName, version: row::VersionId) -> Option<BlockReference> {
-    (!R::lacks(Flaw::CorruptReferenceDropped)).then(|| BlockReference {
+    (!R::has_flaw(Flaw::CorruptReferenceDropped)).then(|| BlockReference {
         block,
         owner: Address::bucket(BucketId::default()),
         version,
@@ -69,7 +69,7 @@ pub fn mark(now_us: u64) -> Mark {
 /// rows [agreed](crate::version::KeyRows::agrees) when the version was lost. Otherwise, the copy may have missed a lock
 /// or a deletion.
 pub fn version<P: Value, R: Rules>(id: VersionId, copy: Version<P>, agreed: bool) -> Option<Version<P>> {
-    let is_current = copy.id == id && (agreed || R::lacks(Flaw::StaleCopyRestored));
+    let is_current = copy.id == id && (agreed || R::has_flaw(Flaw::StaleCopyRestored));
     let state = State::Live;
     is_current.then_some(Version { state, ..copy })
 }
@@ -86,5 +86,5 @@ pub enum Requester {
 /// Whether a version whose metadata is lost can be [discarded](crate::register::corrupt::discards_version). Its lock is
 /// unknown, so a client must treat it as locked in compliance mode, if the bucket can have locks.
 pub fn may_discard<R: Rules>(requester: Requester, has_object_lock: bool) -> bool {
-    requester == Requester::Operator || !has_object_lock || R::lacks(Flaw::UnknownLockBypassed)
+    requester == Requester::Operator || !has_object_lock || R::has_flaw(Flaw::UnknownLockBypassed)
 }

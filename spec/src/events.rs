@@ -51,8 +51,8 @@ pub fn serve_query<R: Rules>(
 ) -> OrderReply {
     let sequence_limit = query.noted_by.unwrap_or(last_sequence);
     let is_older = |change| match change {
-        PendingChange::Unsettled(number) => number <= sequence_limit && !R::lacks(Flaw::ToldBeforeUnsettled),
-        PendingChange::Made(stamp) => stamp < query.made && !R::lacks(Flaw::ToldBeforeOlder),
+        PendingChange::Unsettled(number) => number <= sequence_limit && !R::has_flaw(Flaw::ToldBeforeUnsettled),
+        PendingChange::Made(stamp) => stamp < query.made && !R::has_flaw(Flaw::ToldBeforeOlder),
     };
     if pending.into_iter().any(is_older) {
         OrderReply::Waits(sequence_limit)
@@ -74,7 +74,7 @@ impl DeliveryBarrier {
     /// Creates the barrier for a change that the node `me` made under `commit_stamp`. `nodes` are all nodes that may
     /// have recorded changes.
     pub fn new<R: Rules>(commit_stamp: Stamp, me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        let is_queried = |node: &NodeId| *node == me || !R::lacks(Flaw::ToldUnasked);
+        let is_queried = |node: &NodeId| *node == me || !R::has_flaw(Flaw::ToldUnasked);
         let nodes = nodes.into_iter().filter(is_queried);
         DeliveryBarrier {
             commit_stamp,

@@ -973,7 +973,7 @@ pub trait Rules:
     Clone + Copy + core::fmt::Debug + Default + PartialEq + Eq + PartialOrd + Ord + core::hash::Hash
 {
     /// Whether the guard that `flaw` names is removed.
-    fn lacks(flaw: Flaw) -> bool;
+    fn has_flaw(flaw: Flaw) -> bool;
 }
 
 /// The correct protocols, with every guard in place. The node runs these rules.
@@ -982,7 +982,7 @@ pub struct Sound;
 
 impl Rules for Sound {
     #[inline(always)]
-    fn lacks(_: Flaw) -> bool {
+    fn has_flaw(_: Flaw) -> bool {
         false
     }
 }

@@ -84,12 +84,12 @@ impl Evidence {
         match row {
             OwnerRow::Intact(value) if value.hash == own.hash => Evidence::Intact,
             // A change of the tags or the lock is another value, but needs the same body.
-            OwnerRow::Bodiless(_, digest) if body == Some(digest) && !R::lacks(Flaw::LostBodyTakenForReplaced) => {
+            OwnerRow::Bodiless(_, digest) if body == Some(digest) && !R::has_flaw(Flaw::LostBodyTakenForReplaced) => {
                 Evidence::LacksContent
             }
             OwnerRow::Intact(value) | OwnerRow::Bodiless(value, _) if value.ballot > own.ballot => Evidence::Replaced,
             OwnerRow::Intact(_) | OwnerRow::Bodiless(..) | OwnerRow::Absent => Evidence::Absent,
-            OwnerRow::Placeholder if R::lacks(Flaw::PlaceholderTakenForReplacement) => Evidence::Replaced,
+            OwnerRow::Placeholder if R::has_flaw(Flaw::PlaceholderTakenForReplacement) => Evidence::Replaced,
             OwnerRow::Placeholder | OwnerRow::Corrupt => Evidence::LacksMetadata,
         }
     }
@@ -111,7 +111,7 @@ impl Evidence {
 /// owner has lost the content too.
 pub fn verdict<R: Rules>(owners: &ReplicaSets, evidence: &BTreeMap<NodeId, Evidence>, has_content: bool) -> Verdict {
     let is_reported = |kind: Evidence| evidence.values().any(|reported| *reported == kind);
-    if is_reported(Evidence::Intact) || R::lacks(Flaw::RowsDroppedOnAnnouncement) {
+    if is_reported(Evidence::Intact) || R::has_flaw(Flaw::RowsDroppedOnAnnouncement) {
         return Verdict::Remove;
     }
     if is_reported(Evidence::LacksContent) {
@@ -124,7 +124,7 @@ pub fn verdict<R: Rules>(owners: &ReplicaSets, evidence: &BTreeMap<NodeId, Evide
     // that a silent owner still makes this one current.
     let is_quorum = |kind: Evidence| {
         let vote = |node| match evidence.get(&node) {
-            Some(reported) if *reported == kind || R::lacks(Flaw::MixedEvidenceTrusted) => Vote::Yes,
+            Some(reported) if *reported == kind || R::has_flaw(Flaw::MixedEvidenceTrusted) => Vote::Yes,
             Some(_) | None => Vote::Open,
         };
         owners.verdict(vote) == quorum::Verdict::Reached

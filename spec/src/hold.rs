@@ -103,15 +103,17 @@ impl Holds {
     pub fn admit<R: Rules>(&self, key: &[u8], holder: Option<HoldId>) -> Admission {
         let mut holds = self.on(key);
         match holder {
-            Some(id) if holds.any(|hold| hold.id < id) && !R::lacks(Flaw::YoungerHolderPrepares) => Admission::Reject,
-            None if holds.next().is_some() && !R::lacks(Flaw::HoldIgnored) => Admission::Delay(Ticket(self.placed)),
+            Some(id) if holds.any(|hold| hold.id < id) && !R::has_flaw(Flaw::YoungerHolderPrepares) => {
+                Admission::Reject
+            }
+            None if holds.next().is_some() && !R::has_flaw(Flaw::HoldIgnored) => Admission::Delay(Ticket(self.placed)),
             Some(_) | None => Admission::Serve,
         }
     }
 
     /// The time at which the last hold expires that blocks a delayed request, or `None` if no hold does.
     pub fn blocked_until<R: Rules>(&self, key: &[u8], ticket: Ticket) -> Option<u64> {
-        let precedes = |hold: &&Hold| hold.position < ticket.0 || R::lacks(Flaw::LaterHoldDelaysWrite);
+        let precedes = |hold: &&Hold| hold.position < ticket.0 || R::has_flaw(Flaw::LaterHoldDelaysWrite);
         self.on(key).filter(precedes).map(|hold| hold.expires_ms).max()
     }
 
@@ -298,7 +300,7 @@ mod tests {
         let read = |row| Call::Row {
             key: key.row(row).key,
             gate: None,
-            request: Request::Read(Fetch::Head),
+            request: Request::Read(Fetch::Metadata),
         };
         let scan = Call::Key {
             key: key.clone(),

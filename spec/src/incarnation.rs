@@ -85,7 +85,7 @@ impl History {
     /// Records a start. The node persists the history before it contacts a peer.
     pub fn record_start<R: Rules>(&mut self, start: Start) {
         self.starts.push(start);
-        if R::lacks(Flaw::RejectionNotPersisted) {
+        if R::has_flaw(Flaw::RejectionNotPersisted) {
             self.rejection = None;
         }
     }
@@ -104,7 +104,7 @@ impl History {
     /// and therefore has stored a position of that incarnation. Returns whether the history changed.
     pub fn prune<R: Rules>(&mut self, keep_count: usize, is_accepted_by_all: bool) -> bool {
         let excess = self.starts.len().saturating_sub(keep_count.max(1));
-        let prunes = excess > 0 && (is_accepted_by_all || R::lacks(Flaw::UnconfirmedHistoryPruned));
+        let prunes = excess > 0 && (is_accepted_by_all || R::has_flaw(Flaw::UnconfirmedHistoryPruned));
         if prunes {
             self.starts.drain(..excess);
         }
@@ -119,14 +119,14 @@ impl History {
         if is_reporter(running) {
             return true;
         }
-        if R::lacks(Flaw::RestartCountsAsProgress) {
+        if R::has_flaw(Flaw::RestartCountsAsProgress) {
             return position.commits <= running.opened_at;
         }
         match self.starts.iter().rposition(is_reporter) {
             Some(index) => position.commits <= self.end_of::<R>(index),
-            None if R::lacks(Flaw::UnknownIncarnationAccepted) => position.commits < running.opened_at,
+            None if R::has_flaw(Flaw::UnknownIncarnationAccepted) => position.commits < running.opened_at,
             // A recorded incarnation either precedes the history, or ran on another copy of the directory.
-            None if position.incarnation >> 32 == RECORDED_TAG || R::lacks(Flaw::UnrecordedStartRejected) => {
+            None if position.incarnation >> 32 == RECORDED_TAG || R::has_flaw(Flaw::UnrecordedStartRejected) => {
                 position.commits < self.starts[0].opened_at
             }
             None => position.commits < self.after_last_gap().opened_at,
@@ -137,7 +137,7 @@ impl History {
     /// the history failed before they wrote anything else.
     fn end_of<R: Rules>(&self, index: usize) -> u64 {
         let bound = |later: &Start| {
-            let starts = match R::lacks(Flaw::FailedStartCountsAsProgress) {
+            let starts = match R::has_flaw(Flaw::FailedStartCountsAsProgress) {
                 true => 1,
                 false => later.number.saturating_sub(self.starts[index].number).max(1),
             };
@@ -159,13 +159,13 @@ impl History {
 /// peer of the running incarnation, and of each earlier one that has persisted it.
 pub fn was_reported<R: Rules>(last_reports: impl IntoIterator<Item = Position>, stored: Position) -> bool {
     let is_exceeded = |last: Position| last.incarnation == stored.incarnation && last.commits < stored.commits;
-    !last_reports.into_iter().any(is_exceeded) || R::lacks(Flaw::RunningIncarnationTrusted)
+    !last_reports.into_iter().any(is_exceeded) || R::has_flaw(Flaw::RunningIncarnationTrusted)
 }
 
 /// Whether a node applies the adoption `version`. `recorded` is the last one that it has applied, or that has preceded a
 /// rejection. The node encounters its latest adoption again at every start.
 pub fn applies_adoption<R: Rules>(recorded: LayoutVersion, version: LayoutVersion) -> bool {
-    version > recorded || R::lacks(Flaw::AdoptionAppliedAgain)
+    version > recorded || R::has_flaw(Flaw::AdoptionAppliedAgain)
 }
 
 /// Decides on a position that the log does not contain, given the adoptions that this node and the peer have recorded.
@@ -175,9 +175,9 @@ pub fn applies_adoption<R: Rules>(recorded: LayoutVersion, version: LayoutVersio
 /// position as soon as it learns of this node's adoption.
 pub fn adoption_at_rejection<R: Rules>(own: LayoutVersion, of_peer: LayoutVersion) -> Option<LayoutVersion> {
     if of_peer < own {
-        return R::lacks(Flaw::PositionBeforeAdoptionRejects).then_some(own);
+        return R::has_flaw(Flaw::PositionBeforeAdoptionRejects).then_some(own);
     }
-    match R::lacks(Flaw::EarlierAdoptionClearsRejection) {
+    match R::has_flaw(Flaw::EarlierAdoptionClearsRejection) {
         true => Some(own),
         false => Some(of_peer),
     }
@@ -186,7 +186,7 @@ pub fn adoption_at_rejection<R: Rules>(own: LayoutVersion, of_peer: LayoutVersio
 /// Whether a new connection to or from a peer suspends voting with it until its stored position has been checked. A
 /// rollback breaks the connections that were in use, and the process notices nothing else.
 pub fn checks_new_connection<R: Rules>() -> bool {
-    !R::lacks(Flaw::ConnectionUnchecked)
+    !R::has_flaw(Flaw::ConnectionUnchecked)
 }
 
 /// Whether the position that a peer has stored must be checked before `commits` is reported to it.
@@ -194,7 +194,7 @@ pub fn checks_new_connection<R: Rules>() -> bool {
 /// Otherwise, a process that was rolled back would raise `last_reported` by a report on a connection that is already
 /// broken. The caller reads `commits` before the check, so that any snapshot after the check contains it.
 pub fn checks_before_report<R: Rules>(last_reported: u64, commits: u64) -> bool {
-    commits > last_reported && !R::lacks(Flaw::ReportUnchecked)
+    commits > last_reported && !R::has_flaw(Flaw::ReportUnchecked)
 }
 
 /// The position that a peer stores after a report by an incarnation whose log ended at `opened_at` when it started.

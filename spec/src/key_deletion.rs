@@ -56,11 +56,11 @@ impl Admission {
     /// The next step.
     pub fn step<R: Rules>(self) -> AdmissionStep {
         match (self.has_intent, self.key) {
-            (false, None) if R::lacks(Flaw::KeyReadBeforeIntent) => AdmissionStep::ReadKey,
+            (false, None) if R::has_flaw(Flaw::KeyReadBeforeIntent) => AdmissionStep::ReadKey,
             (false, _) => AdmissionStep::RecordIntent,
             (true, None) => AdmissionStep::ReadKey,
             (true, Some(KeyState::Active)) => AdmissionStep::Propose,
-            (true, Some(KeyState::Marked)) if R::lacks(Flaw::MarkedKeyAdmitsWrites) => AdmissionStep::Propose,
+            (true, Some(KeyState::Marked)) if R::has_flaw(Flaw::MarkedKeyAdmitsWrites) => AdmissionStep::Propose,
             (true, Some(KeyState::Marked | KeyState::Erased)) => AdmissionStep::Reject,
         }
     }
@@ -87,7 +87,7 @@ pub enum WriteEnd {
 
 /// Whether a writer may overwrite the intent of an earlier write with that of the next one.
 pub fn may_reuse_intent<R: Rules>(outcome: WriteEnd) -> bool {
-    outcome == WriteEnd::Decided || R::lacks(Flaw::UndecidedIntentReused)
+    outcome == WriteEnd::Decided || R::has_flaw(Flaw::UndecidedIntentReused)
 }
 
 /// Whether a version with this lock prevents the deletion of its key. `now_ms` is the clock of the deleting node, which
@@ -133,13 +133,13 @@ impl Deletion {
             DeletionStep::Abandon
         } else if self.scans == 0 {
             DeletionStep::ScanLocks
-        } else if !self.is_listed && (self.is_marked || R::lacks(Flaw::IntentsListedBeforeMark)) {
+        } else if !self.is_listed && (self.is_marked || R::has_flaw(Flaw::IntentsListedBeforeMark)) {
             DeletionStep::ListIntents
         } else if !self.is_marked {
             DeletionStep::Mark
-        } else if self.scans == 1 && R::lacks(Flaw::LocksScannedBeforeFence) {
+        } else if self.scans == 1 && R::has_flaw(Flaw::LocksScannedBeforeFence) {
             DeletionStep::ScanLocks
-        } else if !self.is_fenced && !R::lacks(Flaw::KeyErasedWithoutFence) {
+        } else if !self.is_fenced && !R::has_flaw(Flaw::KeyErasedWithoutFence) {
             DeletionStep::Fence
         } else if self.scans == 1 {
             DeletionStep::ScanLocks

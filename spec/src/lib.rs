@@ -57,7 +57,7 @@
 //!
 //! # Reading the code
 //!
-//! A condition of the form `R::lacks(Flaw::...)` is always false in the node. The model uses it to remove one guard,
+//! A condition of the form `R::has_flaw(Flaw::...)` is always false in the node. The model uses it to remove one guard,
 //! and to show that a claim then fails ([`flaw`]).
 //!
 //! | Name in the code | Meaning |
@@ -67,7 +67,7 @@
 //! | ask, answer | A request to replicas, and its reply. |
 //! | unreached | No quorum replied before the deadline. |
 //! | head | A value without its inline body. A value is *whole* if no inline body is missing. |
-//! | `floor` | The purge watermark of a partition on one replica ([`tombstone`]). To *forget* a tombstone is to purge it. |
+//! | `watermark` | The purge watermark of a partition on one replica ([`tombstone`]). To *forget* a tombstone is to purge it. |
 //! | `until` | The time of the last stamp under which a value may be proposed, in microseconds ([`block`]). |
 //! | dead | Proven never to be current again, so that the data can be collected ([`block::Dead`]). |
 //! | patience | The timeout after which a coordinator stops waiting for slow replicas. |

@@ -71,7 +71,7 @@ impl History {
             return Position::Current { is_only_version: false };
         }
         let is_marker = version.body.object().is_none();
-        let newer_noncurrent = match is_marker || R::lacks(Flaw::MarkersDisplaceVersions) {
+        let newer_noncurrent = match is_marker || R::has_flaw(Flaw::MarkersDisplaceVersions) {
             true => self.objects + self.markers,
             false => self.objects,
         };
@@ -80,7 +80,7 @@ impl History {
         } else {
             &mut self.objects
         }) += 1;
-        let since_ms = match R::lacks(Flaw::NoncurrentAgeFromCreation) {
+        let since_ms = match R::has_flaw(Flaw::NoncurrentAgeFromCreation) {
             true => self.last_created_ms,
             false => successor_ms,
         };
@@ -93,7 +93,7 @@ impl History {
     /// After all versions have been visited: the delete marker that is the key's only version, with the action that is
     /// due for it.
     pub fn expired_marker<P: Policy, R: Rules>(&self, policy: &P) -> Option<(&Version<Object>, P::Action)> {
-        let is_only_version = self.objects + self.markers == 0 || R::lacks(Flaw::MarkerRemovedAboveVersions);
+        let is_only_version = self.objects + self.markers == 0 || R::has_flaw(Flaw::MarkerRemovedAboveVersions);
         let is_expired = |current: &&Version<Object>| is_only_version && current.body.object().is_none();
         let marker = self.current.as_ref().filter(is_expired)?;
         Some((marker, policy.action(marker, Position::Current { is_only_version })?))
@@ -170,7 +170,7 @@ impl<A: Clone> KeyScan<A> {
         // No action on a current object depends on its revision, which this scan's own pin may have changed.
         let is_current_object = newer.is_none() && version.body.object().is_some();
         match (newer, self.current_state) {
-            (Some(current), CurrentState::Listed) if !R::lacks(Flaw::ExpiryWithoutPin) => Step::Pin(current.id),
+            (Some(current), CurrentState::Listed) if !R::has_flaw(Flaw::ExpiryWithoutPin) => Step::Pin(current.id),
             // Check that the current version still exists. Its deletion changes the positions of all others, and ends
             // the scan.
             (Some(current), CurrentState::Listed | CurrentState::Pinned) => Step::Read(current.id),
@@ -178,10 +178,10 @@ impl<A: Clone> KeyScan<A> {
                 version: version.clone(),
                 action: action.clone(),
                 condition: ObjectChange {
-                    expected: (!R::lacks(Flaw::ExpiryIgnoresObject)).then(|| version.body.object().cloned()),
+                    expected: (!R::has_flaw(Flaw::ExpiryIgnoresObject)).then(|| version.body.object().cloned()),
                     ..ObjectChange::default()
                 },
-                clause: match is_current_object || R::lacks(Flaw::ExpiryIgnoresRevision) {
+                clause: match is_current_object || R::has_flaw(Flaw::ExpiryIgnoresRevision) {
                     true => Clause::None,
                     false => Clause::if_unchanged(version),
                 },
@@ -208,7 +208,7 @@ impl<A: Clone> KeyScan<A> {
         {
             self.due.insert(0, (marker.clone(), action));
         }
-        if !R::lacks(Flaw::PinPrecedesListing) {
+        if !R::has_flaw(Flaw::PinPrecedesListing) {
             self.current_state = CurrentState::Listed;
         }
     }

@@ -182,7 +182,7 @@ impl Call {
     /// Whether a node must have the partition's purge watermark before it serves this call
     /// ([`is_open`](layout::is_open)). Pulls and digests do not need it, because they only report the stored state, and
     /// blocks are identified by their hashes.
-    pub fn needs_floor(&self) -> bool {
+    pub fn needs_watermark(&self) -> bool {
         match self {
             Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => true,
             Call::Report(_) | Call::Forget(_) => true,
@@ -224,7 +224,7 @@ pub enum CallReply {
         /// The root digest, which is equal on replicas with equal contents.
         root: Digest,
         /// For a partition of rows, the purge watermark.
-        floor: Stamp,
+        watermark: Stamp,
     },
     /// The reply to `Leaves`; `None` if the node no longer has that tree cached.
     Leaves(Option<Tree>),
@@ -307,7 +307,7 @@ pub struct StoredRow<V> {
     /// The row.
     pub cell: Cell<V>,
     /// The purge watermark of the row's partition. The reply to a read does not depend on it.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The gate that the request names.
     pub gate: GateState,
 }
@@ -320,16 +320,22 @@ pub fn serve_row<V: Value, R: Rules>(
     skew_us: u64,
     request: &Request<V>,
 ) -> Served<V> {
-    match rejection::<V, R>((&stored.cell, stored.floor), stored.gate.gate, now_us, skew_us, request) {
+    match rejection::<V, R>(
+        (&stored.cell, stored.watermark),
+        stored.gate.gate,
+        now_us,
+        skew_us,
+        request,
+    ) {
         Some(reply) => Served { reply, changed: None },
-        None => stored.cell.serve::<R>(stored.floor, request),
+        None => stored.cell.serve::<R>(stored.watermark, request),
     }
 }
 
 /// The reply with which the gate or the limit on clock skew rejects a request for a row, before the row's own rule
 /// applies.
 pub fn rejection<V: Value, R: Rules>(
-    (cell, floor): (&Cell<V>, Stamp),
+    (cell, watermark): (&Cell<V>, Stamp),
     gate: Gate,
     now_us: u64,
     skew_us: u64,
@@ -340,10 +346,10 @@ pub fn rejection<V: Value, R: Rules>(
     }
     // A stamp just above the row's own ballot, promise or purge watermark is never rejected, even if the clock is
     // behind after a restart.
-    let row_us = cell.promised.max(cell.ballot_or_floor(floor)).time;
+    let row_us = cell.promised.max(cell.ballot_or_watermark(watermark)).time;
     let latest_us = now_us.max(row_us).saturating_add(skew_us);
     let is_ahead = new_stamp(request).is_some_and(|stamp| stamp.time > latest_us);
-    (is_ahead && !R::lacks(Flaw::SkewUnchecked)).then_some(Reply::TooFarAhead)
+    (is_ahead && !R::has_flaw(Flaw::SkewUnchecked)).then_some(Reply::TooFarAhead)
 }
 
 /// The stamp that a request introduces, if any. A request that only repairs an existing value is exempt from the skew
@@ -410,9 +416,9 @@ mod tests {
 
     #[test]
     fn floor_ahead_of_the_clock_does_not_block_writes_above_it() {
-        let stored = |floor| StoredRow {
+        let stored = |watermark| StoredRow {
             cell: Cell::default(),
-            floor: Stamp::new(floor, 1),
+            watermark: Stamp::new(watermark, 1),
             gate: GateState::default(),
         };
         assert_eq!(reply_to_delete(&stored(90), 110), Reply::Accept);

@@ -100,7 +100,7 @@ impl ReplicaSet {
     /// survivors. Returns `None` if no replica survives.
     pub(crate) fn survivors_of<R: Rules>(mut nodes: Vec<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> Option<Self> {
         let original_majority = majority(nodes.len());
-        if R::lacks(Flaw::ForcedWaitsForLost) {
+        if R::has_flaw(Flaw::ForcedWaitsForLost) {
             return Some(ReplicaSet {
                 nodes,
                 needed: original_majority,
@@ -110,10 +110,10 @@ impl ReplicaSet {
         nodes.retain(|node| !is_lost(*node));
         let needed = match SurvivorLevel::of(nodes.len(), replicas) {
             SurvivorLevel::None => return None,
-            SurvivorLevel::TooFew if R::lacks(Flaw::ForcedSkipsLeft) => return None,
-            SurvivorLevel::TooFew if R::lacks(Flaw::ForcedAsksOne) => 1,
+            SurvivorLevel::TooFew if R::has_flaw(Flaw::ForcedSkipsLeft) => return None,
+            SurvivorLevel::TooFew if R::has_flaw(Flaw::ForcedAsksOne) => 1,
             SurvivorLevel::TooFew => nodes.len(),
-            SurvivorLevel::Enough if R::lacks(Flaw::ForcedMajorityOfLeft) => majority(nodes.len()),
+            SurvivorLevel::Enough if R::has_flaw(Flaw::ForcedMajorityOfLeft) => majority(nodes.len()),
             SurvivorLevel::Enough => original_majority,
         };
         Some(ReplicaSet { nodes, needed })
@@ -153,7 +153,7 @@ impl ReplicaSet {
 impl ReplicaSets {
     /// The sets that a read queries. With sound rules, these are all sets.
     pub(crate) fn for_reads<R: Rules>(mut self) -> Self {
-        if R::lacks(Flaw::ReadOfOldest) {
+        if R::has_flaw(Flaw::ReadOfOldest) {
             self.0.truncate(1);
         }
         self

@@ -47,13 +47,13 @@ impl Recovery {
     /// objects and uploads, delete a bucket, change a shard map, or skip a row during a sync because its shard does not
     /// serve it.
     pub fn allows_deletion<R: Rules>(self) -> bool {
-        !self.is_pending() || R::lacks(Flaw::DeletesBeforeReconciliation)
+        !self.is_pending() || R::has_flaw(Flaw::DeletesBeforeReconciliation)
     }
 
     /// Whether a row that was found absent or replaced was read from the shard that owns its key. `self` is the state
     /// before the read was routed, and `after` is the state after its last reply.
     pub fn proves_absence<R: Rules>(self, after: Recovery) -> bool {
-        self.allows_deletion::<R>() && (self.forced == after.forced || R::lacks(Flaw::AbsenceSpansForce))
+        self.allows_deletion::<R>() && (self.forced == after.forced || R::has_flaw(Flaw::AbsenceSpansForce))
     }
 
     /// Whether the node may write an object to a shard. `is_damaged` is whether the map may be stale while the shard's
@@ -61,20 +61,20 @@ impl Recovery {
     /// fence would remove it. Settling a row counts as a write, because its new ballot would let an outdated value win
     /// a [merge](crate::shard::Merge).
     pub fn allows_write<R: Rules>(self, is_damaged: bool) -> bool {
-        !(self.is_pending() && is_damaged) || R::lacks(Flaw::WritesBeforeReconciliation)
+        !(self.is_pending() && is_damaged) || R::has_flaw(Flaw::WritesBeforeReconciliation)
     }
 
     /// Whether a write may rely on the gates to reject it if its bucket is deleted. Otherwise, it must first find the
     /// bucket's row active. Every later deletion then closes the gates under the forced layout.
     pub fn trusts_gates<R: Rules>(self) -> bool {
-        !self.is_pending() || R::lacks(Flaw::LostGateTrusted)
+        !self.is_pending() || R::has_flaw(Flaw::LostGateTrusted)
     }
 
     /// Whether the gates that were closed when an operation started in this state are still closed in the state `after`.
     /// Otherwise, a bucket deletion ends with an unknown outcome, and a write is acknowledged only if the bucket's row is
     /// still active.
     pub fn gates_persist<R: Rules>(self, after: Recovery) -> bool {
-        self.forced == after.forced || R::lacks(Flaw::GatesAssumedAcrossForce)
+        self.forced == after.forced || R::has_flaw(Flaw::GatesAssumedAcrossForce)
     }
 
     /// Whether the node may use a shard map, or a bucket's [mark of K2V items](BucketRecord::has_items), that it cached
@@ -82,7 +82,7 @@ impl Recovery {
     /// items that no reconciliation has seen. Only the forced layouts that [can roll back such
     /// rows](last_metadata_loss) need to be considered.
     pub fn trusts_cache<R: Rules>(self, forced: LayoutVersion) -> bool {
-        self.forced == forced || R::lacks(Flaw::CacheSurvivesForce)
+        self.forced == forced || R::has_flaw(Flaw::CacheSurvivesForce)
     }
 }
 
@@ -114,7 +114,7 @@ pub fn damaged_partitions(knowledge: &Knowledge, reconciled: LayoutVersion) -> B
 /// keys, because a node without a cached map sends its requests there. So is each shard of `newest` that the map no
 /// longer lists, so that its replicas remove its rows.
 pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<ShardId> {
-    if map.version() == 0 || R::lacks(Flaw::LostFenceNotRestored) {
+    if map.version() == 0 || R::has_flaw(Flaw::LostFenceNotRestored) {
         return Vec::new();
     }
     let in_use = newest.iter().filter(|fence| fence.end != KeySpan::EMPTY.to);
@@ -138,8 +138,10 @@ impl GateRepair {
     pub fn of<R: Rules>(state: &BucketState) -> Option<Self> {
         match state {
             BucketState::Active => None,
-            BucketState::Deleting { .. } => (!R::lacks(Flaw::InterruptedDeletionKept)).then_some(Self::AbortDeletion),
-            BucketState::Deleted => (!R::lacks(Flaw::LostGateNotRestored)).then_some(Self::Close),
+            BucketState::Deleting { .. } => {
+                (!R::has_flaw(Flaw::InterruptedDeletionKept)).then_some(Self::AbortDeletion)
+            }
+            BucketState::Deleted => (!R::has_flaw(Flaw::LostGateNotRestored)).then_some(Self::Close),
         }
     }
 }
@@ -148,14 +150,14 @@ impl GateRepair {
 /// all versions of its key. A surviving minority can have a version without the entry in the log. `predates_force` is
 /// whether the object may have been written before a forced layout.
 pub fn must_search_versions<R: Rules>(predates_force: bool) -> bool {
-    predates_force && !R::lacks(Flaw::RolledBackLogTrusted)
+    predates_force && !R::has_flaw(Flaw::RolledBackLogTrusted)
 }
 
 /// Whether a write under suspended versioning must first check that the null version is not locked. Object Lock
 /// normally rules out a suspension. `was_rolled_back` is whether any forced layout may have rolled back the bucket's
 /// row.
 pub fn must_check_null_lock<R: Rules>(was_rolled_back: bool) -> bool {
-    was_rolled_back && !R::lacks(Flaw::RolledBackSuspensionTrusted)
+    was_rolled_back && !R::has_flaw(Flaw::RolledBackSuspensionTrusted)
 }
 
 /// The [last metadata loss](last_metadata_loss) that was known when a bucket's lifecycle rules were last written or
@@ -169,13 +171,13 @@ pub struct LifecycleConfirmation(pub LayoutVersion);
 impl LifecycleConfirmation {
     /// Whether the rules may be applied. `metadata_lost` must be determined after the row was read.
     pub fn allows_rules<R: Rules>(self, metadata_lost: LayoutVersion) -> bool {
-        self.0 >= metadata_lost || R::lacks(Flaw::RolledBackLifecycleApplied)
+        self.0 >= metadata_lost || R::has_flaw(Flaw::RolledBackLifecycleApplied)
     }
 
     /// The confirmation after a change of the bucket's settings. `names_rules` is whether the request specifies the
     /// complete lifecycle rules, even if they are unchanged.
     pub fn after_change<R: Rules>(self, names_rules: bool, metadata_lost: LayoutVersion) -> Self {
-        match names_rules || R::lacks(Flaw::AnyChangeConfirmsLifecycle) {
+        match names_rules || R::has_flaw(Flaw::AnyChangeConfirmsLifecycle) {
             true => LifecycleConfirmation(self.0.max(metadata_lost)),
             false => self,
         }
@@ -221,7 +223,7 @@ impl BucketRecord {
         let gates = survivors
             .gates
             .iter()
-            .filter(|_| !R::lacks(Flaw::SurvivingGatesIgnored));
+            .filter(|_| !R::has_flaw(Flaw::SurvivingGatesIgnored));
         next.gate.ballot = gates.clone().map(|gate| gate.ballot).fold(self.gate.ballot, Stamp::max);
         let versioned = gates.filter(|gate| gate.gate.is_versioned());
         if let Some(newest) = versioned.max_by_key(|gate| gate.ballot)
@@ -236,10 +238,10 @@ impl BucketRecord {
                 Gate::Open | Gate::Closed | Gate::Enabled | Gate::Suspended | Gate::ClosedVersioned => Gate::Enabled,
             };
         }
-        if survivors.has_locks && !R::lacks(Flaw::SurvivingLocksIgnored) {
+        if survivors.has_locks && !R::has_flaw(Flaw::SurvivingLocksIgnored) {
             (next.has_object_lock, next.gate.gate) = (true, Gate::Enabled);
         }
-        next.has_items |= survivors.has_items && !R::lacks(Flaw::SurvivingItemsIgnored);
+        next.has_items |= survivors.has_items && !R::has_flaw(Flaw::SurvivingItemsIgnored);
         (next != self).then_some(next)
     }
 }

@@ -1,30 +1,31 @@
 //! Purging tombstones (model-checked as claim C9).
 //!
 //! A delete leaves a tombstone, so that a delayed message cannot restore the deleted value. Replicas can later purge
-//! the row, provided that they keep one stamp per partition, the purge watermark or *floor*. For a row that it does not
-//! hold, a replica rejects every stamp at or below its floor. The floor thus replaces any number of tombstones.
+//! the row, provided that they keep one stamp per partition, the purge watermark or *watermark*. For a row that it does
+//! not hold, a replica rejects every stamp at or below its watermark. The watermark thus replaces any number of
+//! tombstones.
 //!
 //! Model checking showed that each of these conditions is necessary at the time of a purge:
 //!
 //! - Every member of *every* active layout has reported, under exactly the purging node's [view](View), that it holds
 //!   exactly this tombstone ([`report`], [`Reports`]). A majority is not enough, because another replica could restore
 //!   the deleted value. A newer value is not enough either: a replica that skipped the tombstone may have returned the
-//!   deleted value in a promise above the tombstone, and no floor rejects that ballot. A view change invalidates the
-//!   reports, because a node that left and re-entered has lost the rows that it reported.
+//!   deleted value in a promise above the tombstone, and no watermark rejects that ballot. A view change invalidates
+//!   the reports, because a node that left and re-entered has lost the rows that it reported.
 //! - The purging node is a replica of the newest layout, and has promised nothing above the tombstone, because the
 //!   promise would be purged with the row. A row with such a promise, or with only a promise, is
 //!   [settled](crate::register::Settle) first ([`is_unsettled`]).
 //! - No sync is in progress on the purging node ([`SyncActivity`]). A row that a majority agreed on during the pull may
-//!   have been deleted and purged since. The copy cannot check the floor, because a new owner's rows are older than the
-//!   floors that it receives.
+//!   have been deleted and purged since. The copy cannot check the watermark, because a new owner's rows are older than
+//!   the watermarks that it receives.
 //!
 //! Reports remain valid as long as any node uses their view, so it does not matter who collected them. A purge request
 //! carries the view of the reports, and passes the same epoch fencing as any other request.
 //!
 //! While a purge is in progress, anti-entropy ignores differences in old tombstones ([`Periods`]).
 //!
-//! The cost falls on old live rows that are missing on a replica whose floor has risen, because they cannot be written
-//! back there. A read detects this and settles the row.
+//! The cost falls on old live rows that are missing on a replica whose watermark has risen, because they cannot be
+//! written back there. A read detects this and settles the row.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -39,9 +40,9 @@ use crate::stamp::Stamp;
 
 /// The ballot that a replica reports for a row; zero if the row is missing.
 ///
-/// The floor must not be reported for a missing row, even if it is as high as the tombstone. That would prove that the
-/// replica has purged this tombstone only if the partition had a single row. Other rows may have raised the floor, and
-/// a sync may be about to store a copy of the deleted value, because copies do not check the floor
+/// The watermark must not be reported for a missing row, even if it is as high as the tombstone. That would prove that
+/// the replica has purged this tombstone only if the partition had a single row. Other rows may have raised the
+/// watermark, and a sync may be about to store a copy of the deleted value, because copies do not check the watermark
 /// ([`Flaw::FloorTakenForReport`]).
 pub fn report<V: Value>(cell: &Cell<V>) -> Stamp {
     cell.ballot()
@@ -135,17 +136,17 @@ impl Reports {
     /// Whether every replica reported exactly the tombstone with this ballot.
     ///
     /// A replica accepts a tombstone only if it has promised no higher ballot. So every promise that returned the
-    /// deleted value has a ballot that the tombstone, and later the floor, rejects.
+    /// deleted value has a ballot that the tombstone, and later the watermark, rejects.
     pub fn allow<R: Rules>(&self, tombstone: Stamp) -> bool {
         let counts =
-            |ballot: &Stamp| *ballot == tombstone || (*ballot > tombstone && R::lacks(Flaw::NewerTakenForTombstone));
+            |ballot: &Stamp| *ballot == tombstone || (*ballot > tombstone && R::has_flaw(Flaw::NewerTakenForTombstone));
         let holds = |node: &NodeId| self.reported.get(node).is_some_and(counts);
-        if R::lacks(Flaw::ForgetsAfterMajority) {
+        if R::has_flaw(Flaw::ForgetsAfterMajority) {
             let vote = |node| if holds(&node) { Vote::Yes } else { Vote::No };
             return self.sets.verdict(vote) == Verdict::Reached;
         }
         let sets = self.sets.clone();
-        let required = if R::lacks(Flaw::ForgetsAskingNewest) {
+        let required = if R::has_flaw(Flaw::ForgetsAskingNewest) {
             sets.newest_only()
         } else {
             sets
@@ -164,17 +165,17 @@ pub fn may_purge<R: Rules>(
     activity: SyncActivity,
 ) -> bool {
     let is_replica = knowledge.newest().is_some_and(|newest| newest.holds(me, partition));
-    let is_idle = activity == SyncActivity::Quiet || R::lacks(Flaw::ForgetsWhilePulling);
-    is_replica && is_idle && (knowledge.view(partition) == view || R::lacks(Flaw::ReportsKeptAcrossViews))
+    let is_idle = activity == SyncActivity::Quiet || R::has_flaw(Flaw::ForgetsWhilePulling);
+    is_replica && is_idle && (knowledge.view(partition) == view || R::has_flaw(Flaw::ReportsKeptAcrossViews))
 }
 
-/// The floor of the partition after purging the tombstone with this ballot, which the [`Reports`] must allow. The floor
-/// and the removal of the row must be committed atomically. Returns `None` if the row must be kept, because it has
-/// changed or has promised a higher ballot.
-pub fn floor_after_purge<V: Value, R: Rules>(cell: &Cell<V>, floor: Stamp, tombstone: Stamp) -> Option<Stamp> {
+/// The watermark of the partition after purging the tombstone with this ballot, which the [`Reports`] must allow. The
+/// watermark and the removal of the row must be committed atomically. Returns `None` if the row must be kept, because
+/// it has changed or has promised a higher ballot.
+pub fn watermark_after_purge<V: Value, R: Rules>(cell: &Cell<V>, watermark: Stamp, tombstone: Stamp) -> Option<Stamp> {
     let holds_tombstone = tombstone_ballot(cell) == Some(tombstone);
-    let has_no_higher_promise = cell.promised <= tombstone || R::lacks(Flaw::PromiseForgotten);
-    (holds_tombstone && has_no_higher_promise).then(|| floor.max(tombstone))
+    let has_no_higher_promise = cell.promised <= tombstone || R::has_flaw(Flaw::PromiseForgotten);
+    (holds_tombstone && has_no_higher_promise).then(|| watermark.max(tombstone))
 }
 
 /// The row's ballot, if the row is a tombstone.
@@ -260,13 +261,13 @@ mod tests {
     #[test]
     fn purge_requires_the_exact_tombstone_and_no_higher_promise() {
         let tombstone = |promised| cell(promised, 5, Content::Tombstone);
-        let floor = |cell: &Cell<Text>, ballot| floor_after_purge::<Text, Sound>(cell, stamp(3), stamp(ballot));
-        assert_eq!(floor(&tombstone(5), 5), Some(stamp(5)));
-        assert_eq!(floor(&tombstone(5), 4), None, "different tombstone");
-        assert_eq!(floor(&tombstone(6), 5), None, "promise above the tombstone");
-        assert_eq!(floor(&cell(5, 5, Content::Value(Text("a"))), 5), None, "live row");
+        let watermark = |cell: &Cell<Text>, ballot| watermark_after_purge::<Text, Sound>(cell, stamp(3), stamp(ballot));
+        assert_eq!(watermark(&tombstone(5), 5), Some(stamp(5)));
+        assert_eq!(watermark(&tombstone(5), 4), None, "different tombstone");
+        assert_eq!(watermark(&tombstone(6), 5), None, "promise above the tombstone");
+        assert_eq!(watermark(&cell(5, 5, Content::Value(Text("a"))), 5), None, "live row");
         assert_eq!(
-            floor_after_purge::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)),
+            watermark_after_purge::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)),
             Some(stamp(9))
         );
         assert!(is_unsettled(&tombstone(6)) && !is_unsettled(&tombstone(5)));

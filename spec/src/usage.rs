@@ -43,7 +43,7 @@ pub struct Report {
 /// C7).
 pub fn voters<R: Rules>(knowledge: &Knowledge, partition: Partition) -> ReplicaSets {
     let view = knowledge.view(partition);
-    let layout = if R::lacks(Flaw::UsageOfNewestLayout) {
+    let layout = if R::has_flaw(Flaw::UsageOfNewestLayout) {
         view.hi
     } else {
         view.lo
@@ -56,7 +56,7 @@ pub fn estimate<R: Rules>(
     voters: &ReplicaSets,
     reports: impl Iterator<Item = (NodeId, Report)> + Clone,
 ) -> Option<Usage> {
-    let quorum_reduction = usize::from(R::lacks(Flaw::UsageBelowQuorum));
+    let quorum_reduction = usize::from(R::has_flaw(Flaw::UsageBelowQuorum));
     let has_quorum = |candidate: &Report| {
         let vote = |node| match reports.clone().find(|(from, _)| *from == node) {
             Some((_, report)) if report.agrees_with::<R>(candidate) => Vote::Yes,
@@ -88,7 +88,7 @@ impl Usage {
 
 impl Report {
     fn agrees_with<R: Rules>(&self, other: &Report) -> bool {
-        self == other || (R::lacks(Flaw::UsageComparesTotals) && self.usage(true) == other.usage(true))
+        self == other || (R::has_flaw(Flaw::UsageComparesTotals) && self.usage(true) == other.usage(true))
     }
 
     fn usage(&self, is_exact: bool) -> Usage {

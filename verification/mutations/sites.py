@@ -140,13 +140,13 @@ def split(tokens: list[Token], operators: set[str]) -> tuple[list[list[Token]], 
 
 
 def mentions_flaw(tokens: list[Token]) -> bool:
-    return any(token.text == "lacks" for token in flatten(tokens))
+    return any(token.text == "has_flaw" for token in flatten(tokens))
 
 
 def requires_flaw(tokens: list[Token]) -> bool:
     """Whether a condition is false unless a named guard is removed."""
     conjunctions = (split(operand, {"&&"})[0] for operand in split(tokens, {"||"})[0])
-    return all(any(len(term) > 2 and term[2].text == "lacks" for term in terms) for terms in conjunctions)
+    return all(any(len(term) > 2 and term[2].text == "has_flaw" for term in terms) for terms in conjunctions)
 
 
 def without_branch(tokens: list[Token], first: int) -> list[Token]:

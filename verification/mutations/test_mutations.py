@@ -62,8 +62,8 @@ class MutationTest(unittest.TestCase):
     def test_code_that_only_named_mutants_or_tests_execute_is_not_mutated(self) -> None:
         source = """
             fn rule() -> u64 {
-                if R::lacks(Flaw::A) && a < b { a += 1; }
-                match R::lacks(Flaw::B) { true => a + b, false => a - b }
+                if R::has_flaw(Flaw::A) && a < b { a += 1; }
+                match R::has_flaw(Flaw::B) { true => a + b, false => a - b }
             }
             #[cfg(test)]
             mod tests { fn helper() -> bool { a == b } }

@@ -62,7 +62,7 @@ fn sizes() -> Vec<Size> {
     };
     let with_timeouts = Plan {
         stamps: 2,
-        patience: StragglerTimeout::Short,
+        has_straggler_timeout: StragglerTimeout::Short,
         ..PUT_DELETE
     };
     let two_inquiries = Plan {

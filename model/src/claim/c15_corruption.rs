@@ -1,7 +1,7 @@
 //! C15: a corrupt row on one replica changes no result.
 //!
-//! A replica's *ceiling* is a durable upper bound on all ballots that it has promised, and `seat.standing` is the
-//! health of its disk. [`crate::operations::script`] explains the scripts.
+//! A replica's *ceiling* is a durable upper bound on all ballots that it has promised, and `layout_state.standing` is
+//! the health of its disk. [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
 
@@ -93,7 +93,7 @@ fn corrupt(world: &mut World) {
                 && state
                     .columns
                     .iter()
-                    .any(|column| column.seat.standing == Disk::CorruptRow)
+                    .any(|column| column.layout_state.standing == Disk::CorruptRow)
         },
     )];
 }
@@ -103,7 +103,11 @@ fn corrupt_and_replaced(world: &mut World) {
     world
         .claims
         .push(Property::sometimes("a corrupt row was replaced", |_, state: &State| {
-            state.lost > 0 && state.columns.iter().all(|column| column.seat.standing == Disk::Whole)
+            state.lost > 0
+                && state
+                    .columns
+                    .iter()
+                    .all(|column| column.layout_state.standing == Disk::Whole)
         }));
 }
 
@@ -126,7 +130,7 @@ fn pulled(world: &mut World, configure: fn(&mut World)) {
         |_, state: &State| {
             let mut slots = state.columns.iter().flat_map(|column| &column.slots);
             slots.any(|slot| {
-                let Slot::Answered(CallReply::Pulled(PullReply::Rows(page))) = slot else {
+                let Slot::Replied(CallReply::Pulled(PullReply::Rows(page))) = slot else {
                     return false;
                 };
                 page.rows.iter().any(|(_, cell)| cell.promised.time == 0)

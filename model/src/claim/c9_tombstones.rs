@@ -1,6 +1,6 @@
 //! C9: purging tombstones never changes what a read may return.
 //!
-//! A replica purges a tombstone once all replicas have *reported* it, and raises its purge watermark (`floor`). See
+//! A replica purges a tombstone once all replicas have *reported* it, and raises its purge watermark. See
 //! `docs/design/tombstones.md`. [`crate::operations::script`] explains the scripts. In titles, `ABC, then BCD` lists
 //! the replicas of successive layouts.
 
@@ -263,7 +263,7 @@ fn object_present_available(world: &mut World) {
 }
 
 fn has_purged(_: &World, state: &State) -> bool {
-    state.columns.iter().any(|column| column.floor > Stamp::ZERO)
+    state.columns.iter().any(|column| column.watermark > Stamp::ZERO)
 }
 
 fn purging_across(world: &mut World, layouts: &[&[u8]]) {

@@ -68,7 +68,7 @@ fn mutant(flaw: Flaw, case: Case) -> Mutant {
 }
 
 pub(super) fn e1() -> Claim {
-    let returning = "2+1:ABC 2+1:DBC 2+1:DAC put put delete late parallel read drain";
+    let reclaimable = "2+1:ABC 2+1:DBC 2+1:DAC put put delete late parallel read drain";
     Claim {
         name: "E1",
         sentence: "Unless a disk has lost data, every quorum of the oldest active layout has a copy or enough fragments of \
@@ -103,7 +103,7 @@ pub(super) fn e1() -> Claim {
                 479,
             ),
             walked(OVERLAPPING, 150),
-            walked((returning, THREE_LAYOUTS), 489),
+            walked((reclaimable, THREE_LAYOUTS), 489),
             large(("2+1:ABC put put delete late", "two writes"), 1_827_212).took(65),
             large(("2+1:ABC 2+1:DBC put", REPLACED.1), 1_260_725).took(34),
         ],

@@ -170,9 +170,9 @@ pub trait Coordinator: DynValue + Debug + Send + Sync {
     /// Continues with the stamp that [`Move::Stamp`] requested.
     fn stamped(&mut self, stamp: Stamp) -> Move;
     /// Handles a reply to the request of `round`.
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move;
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move;
     /// Handles the straggler timeout: continues without the missing replies, if possible.
-    fn on_patience(&mut self) -> Move;
+    fn on_straggler_timeout(&mut self) -> Move;
     /// Handles a newer view. Replies from the older view no longer count.
     fn on_view(&mut self, change: &ViewChange) -> Move;
     /// Continues after the purge watermark was raised for [`Move::Raise`].
@@ -261,7 +261,7 @@ impl Hash for SharedCoordinator {
 /// Converts the outcome of an attempt into the client's result.
 pub trait OutcomeMapper<O>: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'static {
     /// Returns the client's result for `outcome`.
-    fn tell(&self, outcome: O) -> Completion;
+    fn map_outcome(&self, outcome: O) -> Completion;
 }
 
 /// One attempt on one row.
@@ -296,7 +296,7 @@ impl<A, T> OnRow<A, T> {
                 why: StampReason::Competing,
             },
             Step::Done(outcome) => {
-                let (outcome, evidence) = self.mapper.tell(outcome);
+                let (outcome, evidence) = self.mapper.map_outcome(outcome);
                 self.evidence = evidence;
                 Move::Done(outcome)
             }
@@ -339,7 +339,7 @@ where
         self.next_move(step)
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
         match reply {
             CallReply::Row(reply) => {
                 let step = self.attempt.on_reply(round, from, reply);
@@ -354,13 +354,13 @@ where
         uncontested(self.next_move(step))
     }
 
-    fn on_patience(&mut self) -> Move {
-        let step = self.attempt.on_patience();
+    fn on_straggler_timeout(&mut self) -> Move {
+        let step = self.attempt.on_straggler_timeout();
         self.next_move(step)
     }
 
     fn on_deadline(&self) -> Completion {
-        self.mapper.tell(self.attempt.on_deadline())
+        self.mapper.map_outcome(self.attempt.on_deadline())
     }
 
     fn evidence(&self) -> Evidence {

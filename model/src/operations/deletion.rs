@@ -129,7 +129,7 @@ impl<R: Rules> DropBucket<R> {
             Ok(step) => return step,
             Err(ConditionalOutcome::Written(value)) => SwapOutcome::Under(value.ballot),
             Err(ConditionalOutcome::Refused(_)) => SwapOutcome::Lost,
-            Err(ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::Unreached) => {
+            Err(ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::NoQuorum) => {
                 return Move::Done(Outcome::Unknown);
             }
         };
@@ -215,10 +215,10 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for DropBucket<R> {
         }
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
         match (&mut self.running, reply) {
             (Running::Pages(pages), reply) => {
-                let step = pages.on_answer(round, from, reply);
+                let step = pages.on_call_reply(round, from, reply);
                 self.on_pages(step)
             }
             (Running::Swap(swap), CallReply::Row(reply)) if round > self.round_offset => {
@@ -233,19 +233,19 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for DropBucket<R> {
         }
     }
 
-    fn on_patience(&mut self) -> Move {
+    fn on_straggler_timeout(&mut self) -> Move {
         match &mut self.running {
             Running::Nothing => Move::Wait,
             Running::Swap(swap) => {
-                let step = swap.on_patience();
+                let step = swap.on_straggler_timeout();
                 self.on_swap(step)
             }
             Running::Gate(write) => {
-                let step = write.on_patience();
+                let step = write.on_straggler_timeout();
                 self.on_gate(step)
             }
             Running::Pages(pages) => {
-                let step = pages.on_patience();
+                let step = pages.on_straggler_timeout();
                 self.on_pages(step)
             }
         }

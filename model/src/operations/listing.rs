@@ -135,7 +135,7 @@ impl<R: Rules> Pages<R> {
     }
 
     /// Handles a replica's reply.
-    pub fn on_answer(&mut self, round: u32, from: NodeId, mut reply: CallReply) -> PagesMove {
+    pub fn on_call_reply(&mut self, round: u32, from: NodeId, mut reply: CallReply) -> PagesMove {
         if let (Phase::Abridging(_, omissions), CallReply::Scanned(scanned)) = (&mut self.phase, &mut reply)
             && round == self.round
             && !omissions.admit::<R>(scanned.abridge(1))
@@ -240,7 +240,7 @@ impl<R: Rules> Pages<R> {
                 self.repair(page)
             }
             Step::Done(ReadOutcome::Gated) => PagesMove::Gated,
-            Step::Done(ReadOutcome::Unreached) => PagesMove::Move(Move::Done(Outcome::Nothing)),
+            Step::Done(ReadOutcome::NoQuorum) => PagesMove::Move(Move::Done(Outcome::Nothing)),
         }
     }
 
@@ -268,11 +268,11 @@ impl<R: Rules> Pages<R> {
     }
 
     /// Handles the straggler timeout: continues without the missing replies.
-    pub fn on_patience(&mut self) -> PagesMove {
+    pub fn on_straggler_timeout(&mut self) -> PagesMove {
         match &mut self.phase {
             Phase::Scanning(_) | Phase::Abridging(..) | Phase::Skipping(_) => PagesMove::Move(Move::Wait),
             Phase::Repairing { read, .. } => {
-                let step = read.on_patience();
+                let step = read.on_straggler_timeout();
                 self.on_read_step(step)
             }
         }
@@ -343,12 +343,12 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for List<R> {
         to_move(self.0.stamped(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
-        to_move(self.0.on_answer(round, from, reply))
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        to_move(self.0.on_call_reply(round, from, reply))
     }
 
-    fn on_patience(&mut self) -> Move {
-        to_move(self.0.on_patience())
+    fn on_straggler_timeout(&mut self) -> Move {
+        to_move(self.0.on_straggler_timeout())
     }
 
     fn on_view(&mut self, change: &ViewChange) -> Move {

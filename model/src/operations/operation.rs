@@ -84,7 +84,7 @@ pub fn coordinator<R: Rules + Send + Sync + 'static>(spec: &OperationSpec, sets:
         Kind::Put(condition) => put(condition, object()),
         Kind::Remove(condition) => put(condition, Content::Tombstone),
         Kind::Read | Kind::Again(_) => read(Fetch::Full),
-        Kind::Head => read(Fetch::Head),
+        Kind::Head => read(Fetch::Metadata),
         Kind::List => match spec.matching {
             Some(matching) => Box::new(Find::<R>::new(sets, matching)),
             None if spec.abridges => Box::new(List::<R>::new(sets).abridging()),
@@ -103,7 +103,7 @@ pub fn coordinator<R: Rules + Send + Sync + 'static>(spec: &OperationSpec, sets:
 struct WriteMapper;
 
 impl OutcomeMapper<WriteOutcome> for WriteMapper {
-    fn tell(&self, outcome: WriteOutcome) -> Completion {
+    fn map_outcome(&self, outcome: WriteOutcome) -> Completion {
         match outcome {
             WriteOutcome::Written(stamp) => (Outcome::Wrote, Evidence::At(stamp)),
             WriteOutcome::Gated | WriteOutcome::Unknown => (Outcome::Unknown, Evidence::None),
@@ -112,14 +112,14 @@ impl OutcomeMapper<WriteOutcome> for WriteMapper {
 }
 
 impl OutcomeMapper<ConditionalOutcome<RowValue>> for WriteMapper {
-    fn tell(&self, outcome: ConditionalOutcome<RowValue>) -> Completion {
+    fn map_outcome(&self, outcome: ConditionalOutcome<RowValue>) -> Completion {
         match outcome {
             ConditionalOutcome::Written(value) => (Outcome::Wrote, Evidence::At(value.ballot)),
             ConditionalOutcome::Refused(found) => {
                 (Outcome::Refused(writer(found.as_ref())), evidence_of(found.as_ref()))
             }
             ConditionalOutcome::Gated | ConditionalOutcome::Unknown => (Outcome::Unknown, Evidence::None),
-            ConditionalOutcome::Unreached => (Outcome::Nothing, Evidence::None),
+            ConditionalOutcome::NoQuorum => (Outcome::Nothing, Evidence::None),
         }
     }
 }
@@ -129,13 +129,13 @@ impl OutcomeMapper<ConditionalOutcome<RowValue>> for WriteMapper {
 struct ReadMapper(bool);
 
 impl OutcomeMapper<ReadOutcome<RowValue>> for ReadMapper {
-    fn tell(&self, outcome: ReadOutcome<RowValue>) -> Completion {
+    fn map_outcome(&self, outcome: ReadOutcome<RowValue>) -> Completion {
         match outcome {
             ReadOutcome::Found(Some(found)) if self.0 && !found.content.is_whole() => {
                 (Outcome::Found(writer(Some(&found))), Evidence::Bodiless)
             }
             ReadOutcome::Found(found) => (Outcome::Found(writer(found.as_ref())), evidence_of(found.as_ref())),
-            ReadOutcome::Gated | ReadOutcome::Unreached => (Outcome::Nothing, Evidence::None),
+            ReadOutcome::Gated | ReadOutcome::NoQuorum => (Outcome::Nothing, Evidence::None),
         }
     }
 }

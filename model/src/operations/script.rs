@@ -47,7 +47,7 @@ pub struct ScriptOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     /// The operations, in the order of the script's text.
-    pub deeds: Vec<ScriptOp>,
+    pub ops: Vec<ScriptOp>,
     text: String,
 }
 
@@ -75,14 +75,14 @@ impl Script {
             }
         }
         Ok(Script {
-            deeds: ops,
+            ops,
             text: text.to_owned(),
         })
     }
 
     /// Returns the operations, in the order of the script's text.
     pub fn ops(&self) -> &[ScriptOp] {
-        &self.deeds
+        &self.ops
     }
 
     /// Returns the kind of an operation. For a retry, this is the kind of the original operation.

@@ -118,7 +118,7 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
         self.drive_pages(|pages| pages.stamped(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
         let chunks = match (&reply, self.next) {
             (CallReply::Scanned(page), Some(next)) if round == self.round => Some(self.chunks(next, page)),
             (
@@ -131,17 +131,17 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
             ) => None,
         };
         let Phase::Searching(search) = &mut self.phase else {
-            return self.drive_pages(|pages| pages.on_answer(round, from, reply));
+            return self.drive_pages(|pages| pages.on_call_reply(round, from, reply));
         };
         match chunks.map(|chunks| search.on((from, chunks))) {
-            Some(SearchStep::Done) => self.on_patience(),
+            Some(SearchStep::Done) => self.on_straggler_timeout(),
             Some(SearchStep::Wait | SearchStep::Disputed) | None => Move::Wait,
         }
     }
 
-    fn on_patience(&mut self) -> Move {
+    fn on_straggler_timeout(&mut self) -> Move {
         let Phase::Searching(search) = &self.phase else {
-            return self.drive_pages(Pages::on_patience);
+            return self.drive_pages(Pages::on_straggler_timeout);
         };
         let Some(sections) = search.sections() else {
             return Move::Wait;

@@ -2,7 +2,7 @@
 //! differ.
 //!
 //! A *sync* copies a partition to a node that holds it in a new layout, from the *sources* that held it before. A
-//! digest is divided into *leaves*, and a *floor* is a purge watermark. See `docs/design/layouts.md`.
+//! digest is divided into *leaves*. See `docs/design/layouts.md`.
 
 use std::collections::BTreeMap;
 
@@ -77,9 +77,9 @@ impl<R: Rules> Syncer<R> {
         let Some(result) = self.sync.sources().compare::<R>(own_digest, summaries) else {
             return Move::Wait;
         };
-        let floor = result.floor();
+        let watermark = result.watermark();
         self.comparison = Comparison::Raising(Box::new(result));
-        Move::Raise(floor)
+        Move::Raise(watermark)
     }
 
     /// Counts a full replica's vote, and sets the row aside if the replicas with space are no quorum.
@@ -125,7 +125,7 @@ fn to_move(step: SyncStep<Key, RowValue>) -> Move {
             audience: Audience::All,
             call: Call::Pull(Pull::Rows(from.unwrap_or_default())),
         },
-        SyncStep::Raise(floor) => Move::Raise(floor),
+        SyncStep::Raise(watermark) => Move::Raise(watermark),
         SyncStep::Copy(rows) => Move::Copy(rows),
         SyncStep::Ask(key, round_request) => row_request(key, round_request),
         SyncStep::Again { above } => Move::Stamp {
@@ -146,7 +146,7 @@ impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
         to_move(self.sync.again(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+    fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
         match reply {
             CallReply::Pulled(PullReply::Summary(summary)) => self.on_summary(from, summary),
             CallReply::Pulled(PullReply::Rows(pulled)) => {
@@ -159,8 +159,8 @@ impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
         }
     }
 
-    fn on_patience(&mut self) -> Move {
-        to_move(self.sync.on_patience())
+    fn on_straggler_timeout(&mut self) -> Move {
+        to_move(self.sync.on_straggler_timeout())
     }
 
     fn on_view(&mut self, change: &ViewChange) -> Move {

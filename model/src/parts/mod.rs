@@ -218,7 +218,7 @@ pub enum Counterexample {
     /// The actions from the only initial state of a workbench world.
     Bench(Vec<workbench::world::Action>),
     /// The transcript of a path in any other world. [`crate::program`] saves and replays such paths too.
-    Told(String),
+    Transcript(String),
 }
 
 impl Claim {
@@ -368,7 +368,8 @@ impl Size {
     fn search_without(&self, flaw: Option<Flaw>, strategy: Search) -> Report {
         let subject = self.subject(flaw);
         if let Subject::Rows(world) = &subject {
-            let convert = |path: rows::FailureTrace| path.map_or_else(Counterexample::Told, Counterexample::Walked);
+            let convert =
+                |path: rows::FailureTrace| path.map_or_else(Counterexample::Transcript, Counterexample::Walked);
             rows::search(world, strategy).map(convert)
         } else if let Subject::Blocks(world) = &subject {
             blocks::search(*world, strategy).map(Counterexample::Blocks)
@@ -376,7 +377,7 @@ impl Size {
             case.search(strategy).map(Counterexample::Bench)
         } else {
             let world = subject.erased();
-            (world.search(strategy)).map(|trail| Counterexample::Told(trail.transcript(&*world)))
+            (world.search(strategy)).map(|trail| Counterexample::Transcript(trail.transcript(&*world)))
         }
     }
 

@@ -93,7 +93,7 @@ fn values_in(message: &Message) -> &[Value<Bytes>] {
 pub(super) fn keeps_writes<P: Protocol>(state: &State<P>) -> bool {
     let is_write = |op: &OpIndex| state.outcome(*op) == Some(&Outcome::Wrote);
     state.ops.iter().all(|progress| {
-        let Progress::Told { outcome, after } = progress else {
+        let Progress::Responded { outcome, after } = progress else {
             return true;
         };
         let earlier = (0..state.ops.len() as u8).filter(|op| after >> op & 1 == 1);

@@ -87,7 +87,7 @@ impl Node {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
     /// A request, from a client.
-    Ask(Request),
+    Request(Request),
     /// A log position and its update, on their way down the chain.
     Forward(usize, Record),
     /// The length of the tail's log, on its way up the chain.
@@ -99,7 +99,7 @@ pub enum Message {
     /// The instruction to become the tail, for a joining node that has the history.
     TakeOver,
     /// The response to a request.
-    Answer(Outcome),
+    Response(Outcome),
 }
 
 impl Chain {
@@ -116,7 +116,7 @@ impl Chain {
                 ctx.send(next, Message::Forward(position, record.clone()));
             }
             if node.is_tail(ctx) || (self.flaw == Flaw::HeadResponds && ctx.config.is_head(ctx.me)) {
-                ctx.send(Party::Client(record.op), Message::Answer(record.outcome.clone()));
+                ctx.send(Party::Client(record.op), Message::Response(record.outcome.clone()));
             }
         }
         if node.is_tail(ctx) {
@@ -153,15 +153,15 @@ impl Protocol for Chain {
         } else {
             config.head()
         };
-        ctx.send(Party::Node(node), Message::Ask(request));
+        ctx.send(Party::Node(node), Message::Request(request));
     }
 
     fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Ask(request) if request.is_read() && node.is_tail(ctx) => {
-                ctx.send(from, Message::Answer(Outcome::Found(node.log.value())));
+            Message::Request(request) if request.is_read() && node.is_tail(ctx) => {
+                ctx.send(from, Message::Response(Outcome::Found(node.log.value())));
             }
-            Message::Ask(request) if !request.is_read() && ctx.config.is_head(ctx.me) => {
+            Message::Request(request) if !request.is_read() && ctx.config.is_head(ctx.me) => {
                 node.log.append(request);
                 ctx.store();
                 self.forward(node, node.log.len() - 1, ctx);
@@ -193,15 +193,15 @@ impl Protocol for Chain {
                 Self::acknowledge(node, node.log.len(), ctx);
             }
             Message::TakeOver if Some(from) == ctx.config.before(ctx.me) => node.joins = Joins::Nobody,
-            Message::Ask(_) | Message::Forward(..) | Message::Acknowledged(_) | Message::Answer(_) => {}
+            Message::Request(_) | Message::Forward(..) | Message::Acknowledged(_) | Message::Response(_) => {}
             Message::Fetch | Message::History(_) | Message::TakeOver => {}
         }
     }
 
     fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
-            Message::Answer(outcome) => Some(outcome),
-            Message::Ask(_) | Message::Forward(..) | Message::Acknowledged(_) => None,
+            Message::Response(outcome) => Some(outcome),
+            Message::Request(_) | Message::Forward(..) | Message::Acknowledged(_) => None,
             Message::Fetch | Message::History(_) | Message::TakeOver => None,
         }
     }
@@ -227,9 +227,9 @@ impl Protocol for Chain {
 
     fn payload(message: &Message) -> usize {
         match message {
-            Message::Ask(request) => usize::from(!request.is_read()),
+            Message::Request(request) => usize::from(!request.is_read()),
             Message::Forward(..) | Message::History(_) => 1,
-            Message::Answer(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
+            Message::Response(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
             Message::Acknowledged(_) | Message::Fetch | Message::TakeOver => 0,
         }
     }

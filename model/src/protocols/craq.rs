@@ -101,7 +101,7 @@ fn query_tail(node: &chain::Node, op: OpIndex, ctx: &mut Context<'_, Message>) {
 
 fn respond(node: &chain::Node, op: OpIndex, length: usize, ctx: &mut Context<'_, Message>) {
     let outcome = Outcome::Found(node.log.value_at(length));
-    ctx.send(Party::Client(op), Message::Chain(chain::Message::Answer(outcome)));
+    ctx.send(Party::Client(op), Message::Chain(chain::Message::Response(outcome)));
 }
 
 impl Protocol for Craq {
@@ -121,12 +121,12 @@ impl Protocol for Craq {
         } else {
             ctx.config.head()
         };
-        ctx.send(Party::Node(node), Message::Chain(chain::Message::Ask(request)));
+        ctx.send(Party::Node(node), Message::Chain(chain::Message::Request(request)));
     }
 
     fn serve(&self, node: &mut chain::Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Chain(chain::Message::Ask(request)) if request.is_read() => self.read(node, request, ctx),
+            Message::Chain(chain::Message::Request(request)) if request.is_read() => self.read(node, request, ctx),
             Message::Chain(message) => ctx.within(Message::Chain, |ctx| CHAIN.serve(node, from, message, ctx)),
             Message::Query(op) if node.is_tail(ctx) => ctx.send(from, Message::Committed(op, node.log.len())),
             Message::Query(op) => query_tail(node, op, ctx),
@@ -140,7 +140,7 @@ impl Protocol for Craq {
 
     fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
-            Message::Chain(chain::Message::Answer(outcome)) => Some(outcome),
+            Message::Chain(chain::Message::Response(outcome)) => Some(outcome),
             Message::Chain(_) | Message::Query(_) | Message::Committed(..) => None,
         }
     }

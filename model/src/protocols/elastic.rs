@@ -77,7 +77,7 @@ pub struct Waiting {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
     /// A request, from a client.
-    Ask(Request),
+    Request(Request),
     /// A joining orderer's request for a member's history.
     Inherit,
     /// The history of a new configuration, sent to a joining orderer or by a new orderer.
@@ -89,7 +89,7 @@ pub enum Message {
     /// The response to `Add` or `Confirm`.
     Confirmed(OpIndex),
     /// The response to a request.
-    Answer(Outcome),
+    Response(Outcome),
 }
 
 impl Elastic {
@@ -116,7 +116,7 @@ impl Elastic {
         node.waiting.retain(|waiting| {
             let is_waiting = waiting.confirmed.count() < required;
             if !is_waiting {
-                ctx.send(Party::Client(waiting.op), Message::Answer(waiting.outcome.clone()));
+                ctx.send(Party::Client(waiting.op), Message::Response(waiting.outcome.clone()));
             }
             is_waiting
         });
@@ -135,7 +135,7 @@ impl Protocol for Elastic {
     const NEWCOMERS: Place = Place::First;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
-        ctx.send(Party::Node(ctx.config.head()), Message::Ask(request));
+        ctx.send(Party::Node(ctx.config.head()), Message::Request(request));
     }
 
     fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
@@ -146,7 +146,7 @@ impl Protocol for Elastic {
             ctx.speaks_for = ctx.sent_under;
         }
         match message {
-            Message::Ask(request) if ctx.config.is_head(ctx.me) && !node.pending => self.order(node, request, ctx),
+            Message::Request(request) if ctx.config.is_head(ctx.me) && !node.pending => self.order(node, request, ctx),
             Message::Inherit if !node.pending || self.flaw == Flaw::PendingIsInherited => {
                 ctx.send(from, Message::Adopt(node.history.clone()))
             }
@@ -172,14 +172,14 @@ impl Protocol for Elastic {
                 }
                 self.release(node, ctx);
             }
-            Message::Ask(_) | Message::Inherit | Message::Answer(_) => {}
+            Message::Request(_) | Message::Inherit | Message::Response(_) => {}
         }
     }
 
     fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
-            Message::Answer(outcome) => Some(outcome),
-            Message::Ask(_) | Message::Inherit | Message::Adopt(_) | Message::Add(_) => None,
+            Message::Response(outcome) => Some(outcome),
+            Message::Request(_) | Message::Inherit | Message::Adopt(_) | Message::Add(_) => None,
             Message::Confirm(_) | Message::Confirmed(_) => None,
         }
     }
@@ -206,9 +206,9 @@ impl Protocol for Elastic {
 
     fn payload(message: &Message) -> usize {
         match message {
-            Message::Ask(request) => usize::from(!request.is_read()),
+            Message::Request(request) => usize::from(!request.is_read()),
             Message::Adopt(_) | Message::Add(_) => 1,
-            Message::Answer(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
+            Message::Response(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
             Message::Inherit | Message::Confirm(_) | Message::Confirmed(_) => 0,
         }
     }

@@ -327,7 +327,7 @@ struct FinishedSearch {
 
 fn searches(state: &State<HyperDex>) -> impl Iterator<Item = FinishedSearch> {
     let follows = |later: OpIndex, earlier: OpIndex| match state.ops[usize::from(later.0)] {
-        Progress::Running { after, .. } | Progress::Told { after, .. } => after & (1 << earlier.0) != 0,
+        Progress::Running { after, .. } | Progress::Responded { after, .. } => after & (1 << earlier.0) != 0,
         Progress::Waiting => true,
     };
     let ops = (0..state.ops.len() as u8).map(OpIndex);

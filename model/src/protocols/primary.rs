@@ -59,13 +59,13 @@ pub struct Node {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
     /// A request, from a client.
-    Ask(Request),
+    Request(Request),
     /// A version to store, from the primary.
     Update(Version),
     /// A backup's acknowledgement of this version number.
     Held(u8),
     /// The response to a request.
-    Answer(Outcome),
+    Response(Outcome),
 }
 
 impl PrimaryBackup {
@@ -97,7 +97,7 @@ impl PrimaryBackup {
             .partition(|(number, ..)| *number <= on_all_backups);
         node.waiting = waiting;
         for (_, op, outcome) in Vec::from_iter::<Vec<_>>(ready) {
-            ctx.send(Party::Client(op), Message::Answer(outcome));
+            ctx.send(Party::Client(op), Message::Response(outcome));
         }
     }
 }
@@ -113,12 +113,12 @@ impl Protocol for PrimaryBackup {
     const REDUCTIONS: Reductions = Reductions::All;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
-        ctx.send(Party::Node(ctx.config.head()), Message::Ask(request));
+        ctx.send(Party::Node(ctx.config.head()), Message::Request(request));
     }
 
     fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
         match message {
-            Message::Ask(request) if ctx.config.is_head(ctx.me) => self.handle(node, request, ctx),
+            Message::Request(request) if ctx.config.is_head(ctx.me) => self.handle(node, request, ctx),
             Message::Update(version) if ctx.config.is_head(from) => {
                 node.version = version;
                 ctx.store();
@@ -130,14 +130,14 @@ impl Protocol for PrimaryBackup {
                 }
                 Self::release(node, ctx);
             }
-            Message::Ask(_) | Message::Update(_) | Message::Answer(_) => {}
+            Message::Request(_) | Message::Update(_) | Message::Response(_) => {}
         }
     }
 
     fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
-            Message::Answer(outcome) => Some(outcome),
-            Message::Ask(_) | Message::Update(_) | Message::Held(_) => None,
+            Message::Response(outcome) => Some(outcome),
+            Message::Request(_) | Message::Update(_) | Message::Held(_) => None,
         }
     }
 
@@ -157,9 +157,9 @@ impl Protocol for PrimaryBackup {
 
     fn payload(message: &Message) -> usize {
         match message {
-            Message::Ask(request) => usize::from(!request.is_read()),
+            Message::Request(request) => usize::from(!request.is_read()),
             Message::Update(_) => 1,
-            Message::Answer(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
+            Message::Response(outcome) => usize::from(matches!(outcome, Outcome::Found(_))),
             Message::Held(_) => 0,
         }
     }

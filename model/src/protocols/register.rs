@@ -41,9 +41,9 @@ const RETRIES_MAX: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
     /// A request, for a node.
-    Ask(u32, Call),
+    Request(u32, Call),
     /// A reply, for a coordinator.
-    Answer(u32, CallReply),
+    Response(u32, CallReply),
 }
 
 /// An operation at its coordinator.
@@ -64,8 +64,8 @@ impl Client {
         match step {
             Move::Ask { round, audience, call } => {
                 match audience {
-                    Audience::All => ctx.send_all(&Message::Ask(round, call)),
-                    Audience::One(node) => ctx.send(Party::Node(node.0 as u8), Message::Ask(round, call)),
+                    Audience::All => ctx.send_all(&Message::Request(round, call)),
+                    Audience::One(node) => ctx.send(Party::Node(node.0 as u8), Message::Request(round, call)),
                 }
                 None
             }
@@ -86,10 +86,12 @@ impl Client {
 fn send_first_request(round: u32, call: Call, ctx: &mut Context<'_, Message>) {
     for member in &ctx.config.members {
         let call = match &call {
-            Call::Row(key, Request::Read(_)) if *member != ctx.nearest => Call::Row(*key, Request::Read(Fetch::Head)),
+            Call::Row(key, Request::Read(_)) if *member != ctx.nearest => {
+                Call::Row(*key, Request::Read(Fetch::Metadata))
+            }
             call @ (Call::Row(..) | Call::Scan(_) | Call::Pull(_)) => call.clone(),
         };
-        ctx.send(Party::Node(*member), Message::Ask(round, call));
+        ctx.send(Party::Node(*member), Message::Request(round, call));
     }
 }
 
@@ -136,7 +138,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     }
 
     fn serve(&self, node: &mut Self::Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
-        let Message::Ask(round, Call::Row(_, request)) = message else {
+        let Message::Request(round, Call::Row(_, request)) = message else {
             return;
         };
         let served = node.serve::<R>(Stamp::ZERO, &request);
@@ -144,7 +146,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             *node = changed;
             ctx.store();
         }
-        ctx.send(from, Message::Answer(round, CallReply::Row(served.reply)));
+        ctx.send(from, Message::Response(round, CallReply::Row(served.reply)));
     }
 
     fn hear(
@@ -154,11 +156,11 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
         message: Message,
         ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
-        let (Message::Answer(round, reply), Party::Node(node)) = (message, from) else {
+        let (Message::Response(round, reply), Party::Node(node)) = (message, from) else {
             return None;
         };
         let mut attempt = client.attempt.fork();
-        let step = attempt.on_answer(round, NodeId(u64::from(node)), reply);
+        let step = attempt.on_call_reply(round, NodeId(u64::from(node)), reply);
         let outcome = client.advance(&mut *attempt, step, ctx);
         client.attempt = SharedCoordinator::from(attempt);
         outcome
@@ -170,16 +172,16 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
 
     fn payload(message: &Message) -> usize {
         let has_value = match message {
-            Message::Ask(_, Call::Row(_, request)) => match request {
+            Message::Request(_, Call::Row(_, request)) => match request {
                 Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => has_body(Some(new)),
                 Request::Read(_) | Request::Prepare { .. } => false,
             },
-            Message::Answer(_, CallReply::Row(reply)) => match reply {
+            Message::Response(_, CallReply::Row(reply)) => match reply {
                 Reply::Row { accepted, .. } | Reply::Promise { accepted, .. } => has_body(accepted.as_ref()),
                 Reply::Accept | Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => false,
             },
-            Message::Ask(_, Call::Scan(_) | Call::Pull(_)) => false,
-            Message::Answer(
+            Message::Request(_, Call::Scan(_) | Call::Pull(_)) => false,
+            Message::Response(
                 _,
                 CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) | CallReply::Unstored(_),
             ) => false,
@@ -193,8 +195,8 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
 
     fn show_message(message: &Message) -> String {
         match message {
-            Message::Ask(_, call) => show_call(call),
-            Message::Answer(_, reply) => show_reply(reply),
+            Message::Request(_, call) => show_call(call),
+            Message::Response(_, reply) => show_reply(reply),
         }
     }
 
@@ -216,7 +218,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
 struct NoWriteBack;
 
 impl Rules for NoWriteBack {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         flaw == Flaw::NoWriteBack
     }
 }

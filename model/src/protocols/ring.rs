@@ -123,7 +123,7 @@ impl Ring {
                 kind: Kind::Write,
             };
             self.run_on_register(node, Register::Next(shard), sent_under, ctx, |elastic, state, ctx| {
-                elastic.serve(state, ctx.me, elastic::Message::Ask(request), ctx);
+                elastic.serve(state, ctx.me, elastic::Message::Request(request), ctx);
             });
         }
     }
@@ -234,7 +234,7 @@ impl Protocol for Ring {
         let shard = config(0, 0);
         let trusted = shard.members.iter().find(|member| ctx.config.members.contains(member));
         let orderer = trusted.copied().unwrap_or(shard.tail());
-        let message = elastic::Message::Ask(request);
+        let message = elastic::Message::Request(request);
         send(
             ctx,
             Party::Node(orderer),
@@ -256,7 +256,7 @@ impl Protocol for Ring {
 
     fn hear(&self, (): &mut (), _: Party, message: Message, _: &mut Context<'_, Message>) -> Option<Outcome> {
         match message {
-            Message::About(_, _, elastic::Message::Answer(outcome)) => Some(outcome),
+            Message::About(_, _, elastic::Message::Response(outcome)) => Some(outcome),
             Message::About(..) | Message::Decided(..) => None,
         }
     }

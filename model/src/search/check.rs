@@ -79,7 +79,7 @@ pub struct Failure<W> {
     /// The name of the property.
     pub property: &'static str,
     /// The counterexample: a path to a state that violates the property.
-    pub way: W,
+    pub counterexample: W,
 }
 
 impl<W> Report<W> {
@@ -95,7 +95,7 @@ impl<W> Report<W> {
         } = self;
         let failure = failure.map(|failure| Failure {
             property: failure.property,
-            way: convert(failure.way),
+            counterexample: convert(failure.counterexample),
         });
         Report {
             unique,
@@ -182,7 +182,7 @@ where
         let path = Path::from_actions(model, start, &actions).expect("the engine found this path");
         Failure {
             property,
-            way: convert(path),
+            counterexample: convert(path),
         }
     };
     Report {
@@ -229,7 +229,7 @@ where
             (true, Some(path)) => {
                 failure = failure.or(Some(Failure {
                     property: property.name,
-                    way: convert(path),
+                    counterexample: convert(path),
                 }));
             }
             (false, None) => unreached.push(property.name),

@@ -212,7 +212,7 @@ impl<W: Guided> Walker<'_, W> {
                 let Position { start, steps, .. } = position;
                 return Some(Failure {
                     property: invariant.name,
-                    way: Trail {
+                    counterexample: Trail {
                         start,
                         steps,
                         seed: None,

@@ -60,9 +60,9 @@ pub enum Line {
     /// A request.
     Request,
     /// A reply.
-    Answer,
+    Reply,
     /// A reply that is lost.
-    LostAnswer,
+    LostReply,
 }
 
 /// The participants that a note spans.

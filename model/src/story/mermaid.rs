@@ -113,8 +113,8 @@ fn id(party: Party) -> String {
 fn arrow(line: Line) -> &'static str {
     match line {
         Line::Request => "->>",
-        Line::Answer => "-->>",
-        Line::LostAnswer => "--x",
+        Line::Reply => "-->>",
+        Line::LostReply => "--x",
     }
 }
 

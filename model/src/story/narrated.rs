@@ -127,7 +127,7 @@ impl Party {
 
     /// A reply from this participant, which is either received or lost.
     pub fn replies(self, to: Party, text: impl Into<String>, is_received: bool) -> Event {
-        let line = if is_received { Line::Answer } else { Line::LostAnswer };
+        let line = if is_received { Line::Reply } else { Line::LostReply };
         self.message(to, line, text.into())
     }
 
@@ -257,8 +257,8 @@ fn sentence(event: &Event, lifelines: &[Lifeline]) -> String {
     match event {
         Event::Message { from, to, line, text } => match line {
             Line::Request => format!("{} to {}: {text}", name(from), name(to)),
-            Line::Answer => format!("{} replies: {text}", name(from)),
-            Line::LostAnswer => format!("{} replies: {text} (lost)", name(from)),
+            Line::Reply => format!("{} replies: {text}", name(from)),
+            Line::LostReply => format!("{} replies: {text} (lost)", name(from)),
         },
         Event::Note(NoteScope::One(party), text) => format!("{}: {text}", name(party)),
         Event::Note(NoteScope::All, text) => text.clone(),

@@ -128,8 +128,8 @@ impl Canvas {
     fn message(&mut self, from: usize, to: usize, line: Line, text: &str) {
         let (class, marker) = match line {
             Line::Request => ("ask", "tip"),
-            Line::Answer => ("answer", "tip"),
-            Line::LostAnswer => ("lost", "cross"),
+            Line::Reply => ("answer", "tip"),
+            Line::LostReply => ("lost", "cross"),
         };
         let width = from.abs_diff(to).max(COLUMN_PX) - 10;
         for text_line in wrapped(text, width) {

@@ -242,7 +242,7 @@ impl<'a> Schedule<'a> {
         progress.coverage.is_exhausted |= coverage.is_exhausted;
         progress.last_duration = now() - started;
         if let Some(failure) = failure {
-            let (case, trail) = (turn.case, failure.way);
+            let (case, trail) = (turn.case, failure.counterexample);
             // If two threads find a violation, the first one is reported.
             let _ = self.violation.set(Violation { case, trail });
         }

@@ -115,11 +115,11 @@ impl<N: ValueNames> Describer<'_, N> {
         match trace::reply(reply, &mut |name| self.describe_name(name)) {
             Reply::Row { accepted } => format!("holds {}", show_optional(accepted.as_ref())),
             Reply::Accept => "accepted".to_owned(),
-            Reply::Promise { accepted, floor } => {
+            Reply::Promise { accepted, watermark } => {
                 format!(
                     "promised; holds {}, purge watermark {}",
                     show_optional(accepted.as_ref()),
-                    stamp(floor)
+                    stamp(watermark)
                 )
             }
             Reply::Nack { seen } => format!("rejected for {}", stamp(seen)),
@@ -135,7 +135,7 @@ impl<N: ValueNames> Describer<'_, N> {
             Input::Reply(round, from, reply) => {
                 format!("{} to round {round}: {}", node(*from), self.reply(reply))
             }
-            Input::Patience => "straggler timeout".to_owned(),
+            Input::StragglerTimeout => "straggler timeout".to_owned(),
             Input::View(sets) => {
                 let members: Vec<String> = sets.members().into_iter().map(node).collect();
                 format!("the view changed; replicas: {}", members.join(", "))
@@ -170,7 +170,7 @@ impl<N: ValueNames> Describer<'_, N> {
         match outcome {
             Outcome::Read(ReadOutcome::Found(found)) => format!("done: found {}", describe_row(found)),
             Outcome::Read(ReadOutcome::Gated) => "done: rejected by the gate".to_owned(),
-            Outcome::Read(ReadOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Read(ReadOutcome::NoQuorum) => "done: no quorum replied".to_owned(),
             Outcome::Write(WriteOutcome::Written(ballot)) => format!("done: written under {}", stamp(*ballot)),
             Outcome::Write(WriteOutcome::Gated) => "done: rejected by the gate".to_owned(),
             Outcome::Write(WriteOutcome::Unknown) => "done: unknown".to_owned(),
@@ -182,18 +182,18 @@ impl<N: ValueNames> Describer<'_, N> {
             }
             Outcome::Conditional(ConditionalOutcome::Gated) => "done: rejected by the gate".to_owned(),
             Outcome::Conditional(ConditionalOutcome::Unknown) => "done: unknown".to_owned(),
-            Outcome::Conditional(ConditionalOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Conditional(ConditionalOutcome::NoQuorum) => "done: no quorum replied".to_owned(),
             Outcome::Settle(SettleOutcome::Settled(value)) => {
                 format!("done: settled {}", show_accepted(&self.with_descriptions(value)))
             }
             Outcome::Settle(SettleOutcome::Gated) => "done: rejected by the gate".to_owned(),
-            Outcome::Settle(SettleOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Settle(SettleOutcome::NoQuorum) => "done: no quorum replied".to_owned(),
             Outcome::Dead => "done: the version can never be current".to_owned(),
             Outcome::Alive(value) => format!(
                 "done: the version is current in {}",
                 show_accepted(&self.with_descriptions(value))
             ),
-            Outcome::Untold => "done: undetermined".to_owned(),
+            Outcome::Undetermined => "done: undetermined".to_owned(),
         }
     }
 

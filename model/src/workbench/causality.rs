@@ -12,24 +12,24 @@ use crate::operations::script::{Kind, Script};
 
 /// Whether the responses so far are causal+ consistent.
 pub fn holds<P: Protocol>(script: &Script, state: &State<P>) -> bool {
-    let ops = 0..script.deeds.len();
+    let ops = 0..script.ops.len();
     let write_read_by = |op: usize| match &state.ops[op] {
-        Progress::Told {
+        Progress::Responded {
             outcome: Outcome::Found(write),
             ..
         } => Some(write.map(|write| usize::from(write.0))),
-        Progress::Waiting | Progress::Running { .. } | Progress::Told { .. } => None,
+        Progress::Waiting | Progress::Running { .. } | Progress::Responded { .. } => None,
     };
     let writes_of_key = |op: usize| {
         bits(ops.clone().filter(|other| {
-            let script_op = script.deeds[*other];
+            let script_op = script.ops[*other];
             script_op.kind == Kind::Write
-                && script_op.key == script.deeds[op].key
+                && script_op.key == script.ops[op].key
                 && state.ops[*other] != Progress::Waiting
         }))
     };
     let causes = ops.clone().map(|op| {
-        let earlier = (0..op).filter(|earlier| script.deeds[*earlier].client == script.deeds[op].client);
+        let earlier = (0..op).filter(|earlier| script.ops[*earlier].client == script.ops[op].client);
         bits(earlier.chain(write_read_by(op).flatten()))
     });
     let Some(past) = acyclic_closure(causes.collect()) else {

@@ -75,7 +75,7 @@ pub fn check<P: Protocol>(
     Ok(Finding {
         title: format!("{script} ({}; {})", guarantee.name(), faults.description()),
         states: report.unique,
-        counterexample: report.failure.map(|failure| transcript(failure.way.steps)),
+        counterexample: report.failure.map(|failure| transcript(failure.counterexample.steps)),
         unreached: report.never,
     })
 }

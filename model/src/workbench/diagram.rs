@@ -32,7 +32,7 @@ impl<P: Protocol> Replayable for Bench<P> {
                     .describe_start(action)
                     .map(|prefix| prefix + ": ")
                     .unwrap_or_default();
-                vec![self.message(&envelope, Line::Answer, &prefix)]
+                vec![self.message(&envelope, Line::Reply, &prefix)]
             }
             (None, Action::Crash(node) | Action::Remove(node) | Action::Inform(node) | Action::Add(node)) => {
                 vec![note(Party::Node(node), self.describe_fault(action))]
@@ -40,9 +40,9 @@ impl<P: Protocol> Replayable for Bench<P> {
             (None, Action::Begin(..) | Action::Deliver(..)) => Vec::new(),
         };
         let line = if action.loses_response() {
-            Line::LostAnswer
+            Line::LostReply
         } else {
-            Line::Answer
+            Line::Reply
         };
         let responses = self.responses(last, action);
         events.extend(responses.iter().map(|response| self.message(response, line, "")));
@@ -84,7 +84,7 @@ impl<P: Protocol> Bench<P> {
     fn participant(&self, party: Party) -> rows::Party {
         match party {
             Party::Node(node) => rows::Party::Node(self.names().of(node)),
-            Party::Client(op) => rows::Party::Client(self.script.deeds[usize::from(op.0)].client),
+            Party::Client(op) => rows::Party::Client(self.script.ops[usize::from(op.0)].client),
         }
     }
 

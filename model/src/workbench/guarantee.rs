@@ -66,12 +66,12 @@ impl Guarantee {
     }
 
     fn entries<P: Protocol>(self, script: &Script, state: &State<P>) -> Vec<Entry> {
-        let numbered = (0_u8..).zip(script.deeds.iter().zip(&state.ops));
+        let numbered = (0_u8..).zip(script.ops.iter().zip(&state.ops));
         let entry = |(op, (script_op, progress)): (u8, (&ScriptOp, &Progress<P::Client>))| {
             let (outcome, after) = match progress {
                 Progress::Waiting => return None,
                 Progress::Running { after, .. } => (None, *after),
-                Progress::Told { outcome, after } => (Some(outcome.clone()), *after),
+                Progress::Responded { outcome, after } => (Some(outcome.clone()), *after),
             };
             Some(Entry {
                 op: OpIndex(op),
@@ -88,7 +88,7 @@ impl Guarantee {
 
     /// A bit mask of the operations that must be ordered before `later` if they completed before it started.
     fn ordered_before(self, script: &Script, later: &ScriptOp) -> u16 {
-        let earlier = script.deeds.iter().enumerate();
+        let earlier = script.ops.iter().enumerate();
         let respected = earlier.filter(|(_, earlier)| self.respects_order(earlier, later));
         respected.map(|(op, _)| 1 << op).sum()
     }

@@ -44,7 +44,7 @@ impl<P: Protocol> Bench<P> {
                 let starts = format!("#{} starts to {}", start.op.0, self.request(start.op).kind);
                 Some(match self.script.keys() {
                     1 => starts,
-                    _ => format!("{starts} key {}", self.script.deeds[usize::from(start.op.0)].key.0),
+                    _ => format!("{starts} key {}", self.script.ops[usize::from(start.op.0)].key.0),
                 })
             }
             Action::Deliver(..) | Action::Crash(_) | Action::Remove(_) | Action::Inform(_) | Action::Add(_) => None,
@@ -149,7 +149,7 @@ impl<P: Protocol> State<P> {
                 "" => format!("#{op}: in progress"),
                 client => format!("#{op}: in progress, {client}"),
             },
-            Progress::Told { outcome, .. } => format!("#{op}: {}", show_outcome(outcome)),
+            Progress::Responded { outcome, .. } => format!("#{op}: {}", show_outcome(outcome)),
         }));
         let sessions = self.sessions.iter();
         lines.extend(sessions.map(|(op, client)| format!("session after #{}: {}", op.0, P::show_client(client))));

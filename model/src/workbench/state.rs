@@ -84,7 +84,7 @@ pub enum Progress<C> {
         after: u16,
     },
     /// Completed.
-    Told {
+    Responded {
         /// The result that the client received.
         outcome: Outcome,
         /// A bit mask of the operations that had completed when this one started.
@@ -207,7 +207,7 @@ impl<P: Protocol> State<P> {
                 self.sessions.insert(op, client.clone());
             }
             let after = *after;
-            *progress = Progress::Told { outcome, after };
+            *progress = Progress::Responded { outcome, after };
         }
         sent
     }
@@ -226,7 +226,7 @@ impl<P: Protocol> State<P> {
 
     /// A bit mask of the operations that have completed.
     fn completed(&self) -> u16 {
-        let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
+        let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Responded { .. });
         let ops = self
             .ops
             .iter()
@@ -238,7 +238,7 @@ impl<P: Protocol> State<P> {
     /// The result of an operation, if it has completed.
     pub fn outcome(&self, op: OpIndex) -> Option<&Outcome> {
         match &self.ops[usize::from(op.0)] {
-            Progress::Told { outcome, .. } => Some(outcome),
+            Progress::Responded { outcome, .. } => Some(outcome),
             Progress::Waiting | Progress::Running { .. } => None,
         }
     }

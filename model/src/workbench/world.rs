@@ -132,7 +132,7 @@ impl<P: Protocol> Bench<P> {
     }
 
     fn add_starts(&self, state: &State<P>, actions: &mut Vec<Action>) {
-        let ops = (0..self.script.deeds.len()).filter(|op| self.may_start(state, *op));
+        let ops = (0..self.script.ops.len()).filter(|op| self.may_start(state, *op));
         for op in ops.map(|op| OpIndex(op as u8)) {
             for (config, nearest) in state
                 .configs
@@ -154,10 +154,11 @@ impl<P: Protocol> Bench<P> {
 
     /// Whether an operation can start. Each client runs its operations sequentially.
     fn may_start(&self, state: &State<P>, op: usize) -> bool {
-        let client = self.script.deeds[op].client;
-        let earlier = self.script.deeds[..op].iter().zip(&state.ops);
+        let client = self.script.ops[op].client;
+        let earlier = self.script.ops[..op].iter().zip(&state.ops);
         let mut same_client = earlier.filter(|(script_op, _)| script_op.client == client);
-        state.ops[op] == Progress::Waiting && same_client.all(|(_, progress)| matches!(progress, Progress::Told { .. }))
+        state.ops[op] == Progress::Waiting
+            && same_client.all(|(_, progress)| matches!(progress, Progress::Responded { .. }))
     }
 
     fn add_deliveries(&self, state: &State<P>, actions: &mut Vec<Action>) {
@@ -236,7 +237,7 @@ impl<P: Protocol> Bench<P> {
         let origin = Origin {
             epoch: start.epoch,
             nearest: start.nearest,
-            key: self.script.deeds[usize::from(start.op.0)].key,
+            key: self.script.ops[usize::from(start.op.0)].key,
             previous: previous.filter(|op| self.is_continued(*op)),
         };
         state.begin(&self.protocol, self.request(start.op), origin)
@@ -244,7 +245,7 @@ impl<P: Protocol> Bench<P> {
 
     /// Whether the client of this operation has another operation after it.
     fn is_continued(&self, op: OpIndex) -> bool {
-        matches!(&self.script.deeds[usize::from(op.0)..], [this, next, ..] if this.client == next.client)
+        matches!(&self.script.ops[usize::from(op.0)..], [this, next, ..] if this.client == next.client)
     }
 
     fn handle(&self, state: &mut State<P>, envelope: Envelope<P::Message>, delivery: Delivery) -> usize {
@@ -324,7 +325,7 @@ impl<P: Protocol> Model for Bench<P> {
 
     fn init_states(&self) -> Vec<State<P>> {
         let members = self.nodes - self.harm.newcomers;
-        vec![State::new(self.nodes, members, self.script.deeds.len())]
+        vec![State::new(self.nodes, members, self.script.ops.len())]
     }
 
     fn actions(&self, state: &State<P>, actions: &mut Vec<Action>) {
@@ -358,7 +359,7 @@ impl<P: Protocol> Model for Bench<P> {
                 bench.guarantee.holds(&bench.protocol, &bench.script, state)
             }),
             Property::sometimes("every request has a response", |_, state: &State<P>| {
-                let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Told { .. });
+                let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Responded { .. });
                 state.ops.iter().all(is_complete)
             }),
         ]

@@ -56,7 +56,7 @@ pub enum Action {
     /// The change advances to its next stage.
     MovesOn(usize),
     /// The change's coordinator queries a node for earlier events, and receives the reply.
-    Hears(usize, NodeId, OrderQuery),
+    Receives(usize, NodeId, OrderQuery),
 }
 
 impl EventWorld {
@@ -143,7 +143,7 @@ impl Model for EventWorld {
                     actions.extend(
                         barrier
                             .queries()
-                            .map(|(node, query)| Action::Hears(change, node, query)),
+                            .map(|(node, query)| Action::Receives(change, node, query)),
                     );
                 }
                 Stage::Waiting(..)
@@ -161,7 +161,7 @@ impl Model for EventWorld {
         select_rules(self.missing_guard);
         let next = match action {
             Action::MovesOn(change) => self.advance(last, change),
-            Action::Hears(change, node, query) => {
+            Action::Receives(change, node, query) => {
                 let mut next = last.clone();
                 let reply = serve_query::<MutantRules>(
                     query,
@@ -225,9 +225,9 @@ impl Narrated for EventWorld {
     }
 
     fn messages(&self, last: &State, action: Action) -> Vec<Event> {
-        let (Action::MovesOn(change) | Action::Hears(change, ..)) = action;
+        let (Action::MovesOn(change) | Action::Receives(change, ..)) = action;
         let coordinator = Party::node(self.coordinators[change].0 as usize);
-        if let Action::Hears(_, node, _) = action {
+        if let Action::Receives(_, node, _) = action {
             let (peer, pending) = (Party::node(node.0 as usize), self.pending_changes(last, node).len());
             return vec![
                 coordinator.sends(peer, format!("#{change} query earlier events")),

@@ -36,14 +36,14 @@ pub(crate) const fn lenient_clock(due_ms: u64) -> Clock {
 }
 
 /// The inputs of epoch fencing for a request under `view`. In a world, no two layouts have the same version.
-pub(crate) fn fencing(state: FencingState, view: View, needs_floor: bool) -> Fencing {
+pub(crate) fn fencing(state: FencingState, view: View, needs_watermark: bool) -> Fencing {
     Fencing {
         partition: PARTITION,
         state,
         local_newest: LayoutMark::default(),
         view,
         sender_newest: LayoutMark::default(),
-        needs_floor,
+        needs_watermark,
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn leaving_replica() -> Fencing {
     *FENCING
 }
 
-/// One replica's state for one request. It holds the gate, the floor and the fence that the request makes it adopt.
+/// One replica's state for one request. It holds the gate, the watermark and the fence that the request makes it adopt.
 #[derive(Clone)]
 pub(crate) struct KeyStore<'a, P> {
     pub(crate) rows: &'a KeyRows<P>,
@@ -76,7 +76,7 @@ pub(crate) struct KeyStore<'a, P> {
     pub(crate) target: RowId,
     pub(crate) openness: Openness,
     pub(crate) gate: GateState,
-    pub(crate) floor: Stamp,
+    pub(crate) watermark: Stamp,
     pub(crate) fence: Option<Cow<'a, Fence>>,
     pub(crate) clock: Clock,
     /// The stored mark. If it is `None`, the key counts as marked exactly while its rows disagree.
@@ -95,14 +95,14 @@ pub(crate) struct KeyStore<'a, P> {
 }
 
 impl<'a, P: Value> KeyStore<'a, P> {
-    /// An intact replica without a gate, a floor, a fence or a ledger.
+    /// An intact replica without a gate, a watermark, a fence or a ledger.
     pub(crate) fn new(rows: &'a KeyRows<P>, target: RowId) -> Self {
         KeyStore {
             rows,
             target,
             openness: OPEN,
             gate: GateState::default(),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             fence: None,
             clock: lenient_clock(0),
             mark: None,
@@ -115,13 +115,13 @@ impl<'a, P: Value> KeyStore<'a, P> {
         }
     }
 
-    /// Calls the step. If the step only adopts a newer gate, floor or fence from the request, stores it and calls the
-    /// step again.
+    /// Calls the step. If the step only adopts a newer gate, watermark or fence from the request, stores it and calls
+    /// the step again.
     pub(crate) fn serve(&mut self, request: &Request<'_, Version<P>, P>) -> Outcome<Version<P>, P> {
         loop {
             match replica::serve::<_, MutantRules>(self, request) {
                 Err(Interruption::Adopt(Adoption::Gate(_, gate))) => self.gate = gate,
-                Err(Interruption::Adopt(Adoption::Floor(floor))) => self.floor = floor,
+                Err(Interruption::Adopt(Adoption::Watermark(watermark))) => self.watermark = watermark,
                 Err(Interruption::Adopt(Adoption::Fence(fence))) if !self.crashes_before_fence => {
                     self.fence = Some(Cow::Owned(*fence));
                 }
@@ -196,8 +196,8 @@ impl<P: Value> Store for KeyStore<'_, P> {
         Ok(self.openness)
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        Ok(self.floor)
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        Ok(self.watermark)
     }
 
     fn fence(&mut self, _: ShardId) -> Loaded<Option<Fence>> {

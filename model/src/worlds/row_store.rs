@@ -23,7 +23,7 @@ pub(crate) struct RowStore<'a, V> {
     /// The gate that the request names.
     pub(crate) gate: GateState,
     pub(crate) openness: Openness,
-    pub(crate) floor: Stamp,
+    pub(crate) watermark: Stamp,
     /// The ceiling of the row, if it is corrupt.
     pub(crate) corrupt_ceiling: Option<Stamp>,
     /// Whether only the head of the row can be read.
@@ -38,7 +38,7 @@ impl<'a, V: Value> RowStore<'a, V> {
             cell,
             gate,
             openness: OPEN,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             corrupt_ceiling: None,
             has_corrupt_body: false,
             is_sole_replica: false,
@@ -78,8 +78,8 @@ impl<V: Value> Store for RowStore<'_, V> {
         Ok(self.openness)
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        Ok(self.floor)
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        Ok(self.watermark)
     }
 
     fn fence(&mut self, _: ShardId) -> Loaded<Option<Fence>> {

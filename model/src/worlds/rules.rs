@@ -51,7 +51,7 @@ impl Flaws {
 }
 
 impl Rules for MutantRules {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         DISABLED.get().contains(flaw)
     }
 }
@@ -103,9 +103,14 @@ pub trait Protocol: Send + Sync {
     /// Whether the reports allow a tombstone to be purged.
     fn allow(&self, reports: &Reports, tombstone: Stamp) -> bool;
     /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
-    fn floor_after_purge(&self, cell: &register::Cell<RowValue>, floor: Stamp, tombstone: Stamp) -> Option<Stamp>;
+    fn watermark_after_purge(
+        &self,
+        cell: &register::Cell<RowValue>,
+        watermark: Stamp,
+        tombstone: Stamp,
+    ) -> Option<Stamp>;
     /// Whether this guard is disabled. Worlds use it for guards that belong to the driver rather than to `spec`.
-    fn lacks(&self, flaw: Flaw) -> bool;
+    fn has_flaw(&self, flaw: Flaw) -> bool;
     /// The same rules, with this guard disabled as well.
     fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol>;
 }
@@ -200,12 +205,12 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
         reports.allow::<R>(ballot)
     }
 
-    fn floor_after_purge(&self, cell: &register::Cell<RowValue>, floor: Stamp, ballot: Stamp) -> Option<Stamp> {
-        tombstone::floor_after_purge::<RowValue, R>(cell, floor, ballot)
+    fn watermark_after_purge(&self, cell: &register::Cell<RowValue>, watermark: Stamp, ballot: Stamp) -> Option<Stamp> {
+        tombstone::watermark_after_purge::<RowValue, R>(cell, watermark, ballot)
     }
 
-    fn lacks(&self, flaw: Flaw) -> bool {
-        R::lacks(flaw)
+    fn has_flaw(&self, flaw: Flaw) -> bool {
+        R::has_flaw(flaw)
     }
 
     fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol> {

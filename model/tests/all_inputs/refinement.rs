@@ -44,8 +44,8 @@ impl Structure for Domains {
 
 /// Returns the name of the guard or the symbol that does not justify the step.
 fn replay(system: &System, step: Step) -> Result<(), String> {
-    let [ballot, promised, floor, offered] =
-        [step.before.ballot, step.before.promised, step.floor, step.offered].map(|rank| 2 * rank);
+    let [ballot, promised, watermark, offered] =
+        [step.before.ballot, step.before.promised, step.watermark, step.offered].map(|rank| 2 * rank);
     let (domains, mut run) = (Domains(offered), Run::new(system));
     let parameters = |name| {
         system
@@ -54,7 +54,7 @@ fn replay(system: &System, step: Step) -> Result<(), String> {
             .find(|action| action.name == name)
             .map(|action| &action.parameters)
     };
-    // `register.sys` has no floors and no syncs, and fewer parameters.
+    // `register.sys` has no watermarks and no syncs, and fewer parameters.
     let mut act = |name, arguments: &[(&str, u64)]| {
         let Some(parameters) = parameters(name) else {
             return (name == "raise").then_some(()).ok_or(format!("no action `{name}`"));
@@ -78,7 +78,7 @@ fn replay(system: &System, step: Step) -> Result<(), String> {
     if promised > ballot {
         act("promise", &[("n", ME), ("b", promised)])?;
     }
-    act("raise", &[("n", ME), ("s", floor)])?;
+    act("raise", &[("n", ME), ("s", watermark)])?;
     act("start", &[("r", 0)])?;
     match step.action {
         Some("copy") if parameters("copy").is_some() => {
@@ -93,8 +93,8 @@ fn replay(system: &System, step: Step) -> Result<(), String> {
         None => {}
     }
     if let Some(shown) = step.shown {
-        let floor = step.promise.map_or(floor, |rank| 2 * rank);
-        act("answer", &answer(ME, 2 * shown, 2 * step.after.promised, floor))?;
+        let watermark = step.promise.map_or(watermark, |rank| 2 * rank);
+        act("answer", &answer(ME, 2 * shown, 2 * step.after.promised, watermark))?;
     }
     let mut expected = vec![("empty", vec![ME], step.after.is_empty)];
     if let Some((_, shown)) = step.promise.zip(step.shown) {
@@ -134,7 +134,7 @@ fn every_step_of_a_row_is_a_step_of_the_proved_systems() {
 struct Without<const FLAW: usize>;
 
 impl<const FLAW: usize> Rules for Without<FLAW> {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         flaw as usize == FLAW
     }
 }

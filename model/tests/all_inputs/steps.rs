@@ -18,7 +18,7 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Step {
     pub before: Row,
-    pub floor: u64,
+    pub watermark: u64,
     /// The stamp in the request.
     pub offered: u64,
     /// The abstract action that must explain the change, if there is one.
@@ -26,7 +26,7 @@ pub struct Step {
     pub after: Row,
     /// The stamp that a coordinator counts this reply for.
     pub shown: Option<u64>,
-    /// The floor that the reply reports with a promise.
+    /// The watermark that the reply reports with a promise.
     pub promise: Option<u64>,
 }
 
@@ -76,19 +76,19 @@ fn cells() -> impl Iterator<Item = Cell<Payload>> {
 /// All steps, up to the order of their stamps.
 pub fn all<R: Rules>() -> BTreeSet<Step> {
     let mut steps = BTreeSet::new();
-    for (cell, floor) in cells().flat_map(|cell| (0..=RANK_MAX).map(move |floor| (cell.clone(), floor))) {
+    for (cell, watermark) in cells().flat_map(|cell| (0..=RANK_MAX).map(move |watermark| (cell.clone(), watermark))) {
         for new in values(1, &[0, 1]) {
             let (before, ballot) = (Row::of(&cell), new.ballot);
             let unchanged = Step {
                 before,
-                floor,
+                watermark,
                 offered: ballot.rank(),
                 action: None,
                 after: before,
                 shown: None,
                 promise: None,
             };
-            let reads = [Fetch::Head, Fetch::Full].map(Request::Read);
+            let reads = [Fetch::Metadata, Fetch::Full].map(Request::Read);
             let prepares = [Purpose::Propose, Purpose::Settle].map(|purpose| Request::Prepare { ballot, purpose });
             let proposals = [Request::Write, Request::WriteBack, Request::Accept].map(|kind| kind(new.clone()));
             let requests = reads.into_iter().chain(prepares).chain(proposals);
@@ -100,12 +100,12 @@ pub fn all<R: Rules>() -> BTreeSet<Step> {
 }
 
 fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: Step) -> Step {
-    let floor = Stamp::of_rank(step.floor);
-    let served = sealed(|| cell.serve::<R>(floor, request));
+    let watermark = Stamp::of_rank(step.watermark);
+    let served = sealed(|| cell.serve::<R>(watermark, request));
     let after = served.changed.as_ref().unwrap_or(cell);
     // The row that a mutant leaves can be invalid, which the replay reports.
     if Row::of(after).is_valid() && served.changed.is_some() {
-        let repeated = sealed(|| after.serve::<R>(floor, request));
+        let repeated = sealed(|| after.serve::<R>(watermark, request));
         assert_eq!(repeated.changed, None, "a repeated request changes nothing");
     }
     let mut expected = cell.accepted.as_ref();
@@ -114,7 +114,7 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
         (Request::Read(fetch), Reply::Row { accepted }) => {
             let mut value = cell.accepted.clone();
             if let (
-                Fetch::Head,
+                Fetch::Metadata,
                 Some(Accepted {
                     content: Content::Value(payload),
                     ..
@@ -126,10 +126,10 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
             assert_eq!(*accepted, value, "a read returns the stored value");
             step.shown = Some(rank_of(accepted.as_ref()));
         }
-        (Request::Prepare { .. }, Reply::Promise { accepted, floor }) => {
+        (Request::Prepare { .. }, Reply::Promise { accepted, watermark }) => {
             assert_eq!(*accepted, cell.accepted, "a promise returns the stored value");
             (step.action, step.shown) = (Some("promise"), Some(rank_of(accepted.as_ref())));
-            step.promise = Some(floor.rank());
+            step.promise = Some(watermark.rank());
         }
         (Request::Write(new) | Request::WriteBack(new) | Request::Accept(new), Reply::Accept) => {
             if served.changed.is_some() {
@@ -149,7 +149,7 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
                 ballot,
                 promised,
             } = step.before;
-            let held = if is_empty { step.floor } else { ballot };
+            let held = if is_empty { step.watermark } else { ballot };
             let passes_own_promise = matches!(request, Request::WriteBack(_) | Request::Accept(_));
             let is_outbid = step.offered < promised || (step.offered == promised && !passes_own_promise);
             assert!(step.offered <= held || is_outbid, "a needless rejection: {step:?}");

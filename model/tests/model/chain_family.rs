@@ -23,15 +23,15 @@ use crate::run;
 /// Checks a complete history. `reads` has the result of each read, in the order of the script.
 fn is_causal(script: &str, reads: &[Option<u8>]) -> bool {
     let script = Script::parse(script).expect("the script is valid");
-    let mut state = State::<ChainReaction>::new(1, 1, script.deeds.len());
+    let mut state = State::<ChainReaction>::new(1, 1, script.ops.len());
     let mut reads = reads.iter();
-    for (progress, script_op) in state.ops.iter_mut().zip(&script.deeds) {
+    for (progress, script_op) in state.ops.iter_mut().zip(&script.ops) {
         let outcome = if script_op.kind == Kind::Read {
             Outcome::Found(reads.next().expect("each read has a result").map(OpIndex))
         } else {
             Outcome::Wrote
         };
-        *progress = Progress::Told { outcome, after: 0 };
+        *progress = Progress::Responded { outcome, after: 0 };
     }
     causality::holds(&script, &state)
 }

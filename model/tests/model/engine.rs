@@ -1,7 +1,7 @@
 //! Both search engines must count the same states and reach the same verdicts.
 //!
-//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
-//! counterexample. A size's `particulars` are the configuration of its world.
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
+//! is its counterexample. A size's `particulars` are the configuration of its world.
 
 use std::collections::BTreeSet;
 
@@ -81,7 +81,7 @@ fn both_engines_find_replayable_counterexamples() {
         let (stateright, own) = with_both_engines(|search| mutant.search_as(search), mutant.size.search);
         let results = [stateright, own].map(|report| {
             let failure = report.failure.expect("the mutant is detected");
-            let Counterexample::Walked(trace) = failure.way else {
+            let Counterexample::Walked(trace) = failure.counterexample else {
                 panic!("a counterexample in the world of rows has a trace")
             };
             let scenario = Scenario::of(claim, name, &world, trace);
@@ -109,10 +109,10 @@ fn both_engines_detect_workbench_and_block_mutants() {
         let (stateright, own) = with_both_engines(|search| mutant.search_as(search), mutant.size.search);
         let [stateright, own] = [stateright, own].map(|report| report.failure.expect("the mutant is detected"));
         assert_eq!(stateright.property, own.property, "{}", mutant.name);
-        let has_steps = match own.way {
+        let has_steps = match own.counterexample {
             Counterexample::Bench(steps) => !steps.is_empty(),
             Counterexample::Blocks(path) => path.into_vec().len() > 1,
-            Counterexample::Walked(_) | Counterexample::Told(_) => false,
+            Counterexample::Walked(_) | Counterexample::Transcript(_) => false,
         };
         assert!(has_steps, "{}", mutant.name);
     }

@@ -8,7 +8,7 @@ use trellis_model::worlds::rows::Table;
 #[test]
 fn script_notation_is_parsed() {
     let script = Script::parse("W|IM|RR|DEL@1;AGAIN1").unwrap();
-    let kinds: Vec<Kind> = script.deeds.iter().map(|script_op| script_op.kind).collect();
+    let kinds: Vec<Kind> = script.ops.iter().map(|script_op| script_op.kind).collect();
     let if_match = Kind::Put(Condition::WrittenBy(OpIndex(0)));
     assert_eq!(
         kinds,
@@ -21,7 +21,7 @@ fn script_notation_is_parsed() {
             Kind::Again(OpIndex(1))
         ]
     );
-    assert_eq!((script.keys(), script.deeds[4].client), (2, 3));
+    assert_eq!((script.keys(), script.ops[4].client), (2, 3));
     assert_eq!(script.kind(OpIndex(5)), if_match);
     assert!(Script::parse("W|X").is_err() && Script::parse("AGAIN0").is_err());
 }

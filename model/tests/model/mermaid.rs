@@ -1,7 +1,7 @@
 //! Scenarios as sequence diagrams.
 //!
-//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
-//! counterexample.
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
+//! is its counterexample.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -158,7 +158,9 @@ fn mutant(claim: &str, is_selected: impl Fn(&Mutant) -> bool, fusion: Fusion) ->
     let failure = search(&world, mutant.size.search)
         .failure
         .expect("the mutant is detected");
-    let trace = failure.way.expect("a counterexample in the world of rows has a trace");
+    let trace = failure
+        .counterexample
+        .expect("a counterexample in the world of rows has a trace");
     let scenario = Scenario::of(claim.name, mutant.name, &world, trace);
     let diagram = scenario
         .replay_in(&world)
@@ -182,7 +184,7 @@ fn each_crash_has_a_note() {
 fn delayed_replies_are_drawn_when_they_arrive() {
     let (scenario, diagram) = mutant("C2", |mutant| mutant.name == "no-write-back", Fusion::Apart);
     let arrows = assert_well_formed(&diagram);
-    let received = count_steps(&scenario, |step| matches!(step, Action::Hear { .. }));
+    let received = count_steps(&scenario, |step| matches!(step, Action::Receive { .. }));
     let served = count_steps(&scenario, |step| matches!(step, Action::Serve { .. }));
     let late = count_steps(&scenario, |step| matches!(step, Action::Late { .. }));
     assert!(0 < received && received <= served);

@@ -1,7 +1,7 @@
 //! The `trellis-model` binary, and the saved scenarios.
 //!
-//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
-//! counterexample.
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
+//! is its counterexample.
 
 use std::collections::HashSet;
 use std::io::{self, Read, Write};
@@ -80,7 +80,7 @@ fn depth_first_failure_is_printed_with_a_short_counterexample() {
         .search()
         .failure
         .expect("the size is known to be violated");
-    assert!(matches!(failure.way, Counterexample::Bench(steps_found) if steps_found.len() > shortest));
+    assert!(matches!(failure.counterexample, Counterexample::Bench(steps_found) if steps_found.len() > shortest));
     assert_eq!(steps(&claim), shortest);
 }
 
@@ -227,7 +227,7 @@ fn bucket_deletion_loses_an_object_only_if_suspects_are_read_again() {
     let mut sound = scenario("suspects-read-again.json");
     sound.world = "W|DROP (strict, clocks in order)".to_owned();
     let replayed = sound.replay();
-    assert!(replayed.is_err() || replayed.is_ok_and(|walk| walk.verdict == Verdict::AnswersRight));
+    assert!(replayed.is_err() || replayed.is_ok_and(|walk| walk.verdict == Verdict::ResponsesValid));
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn bucket_gate_cannot_be_reopened_after_a_new_replica_settles_it() {
 #[test]
 fn retirement_lost_in_a_crash_leaves_results_valid() {
     let walk = scenario("forgotten-retirement.json").replay().unwrap();
-    assert_eq!(walk.verdict, Verdict::AnswersRight);
+    assert_eq!(walk.verdict, Verdict::ResponsesValid);
     assert!(
         walk.text.contains("A now holds nothing; A is in layouts 1..3"),
         "{}",
@@ -272,7 +272,7 @@ fn purge_scenarios_are_violations_only_with_their_flaws() {
         sound.world = size.to_owned();
         let replayed = sound.replay();
         let is_valid = match replayed {
-            Ok(walk) => walk.verdict == Verdict::AnswersRight,
+            Ok(walk) => walk.verdict == Verdict::ResponsesValid,
             Err(error) => matches!(error, ReplayError::Impossible(_)),
         };
         assert!(is_valid, "{name}");

@@ -32,7 +32,7 @@ fn observable_hash(state: &State) -> u64 {
     let rows = |column: &Arc<_>| node_hash(column);
     let columns: Vec<_> = state.columns.iter().map(rows).collect();
     let outcomes = state.ops.iter().map(|op| match &op.progress {
-        Progress::Told { outcome, .. } => Some(outcome),
+        Progress::Responded { outcome, .. } => Some(outcome),
         Progress::Waiting | Progress::Running(_) => None,
     });
     hash(&(
@@ -44,7 +44,7 @@ fn observable_hash(state: &State) -> u64 {
 }
 
 fn node_hash(column: &trellis_model::worlds::rows::Column) -> u64 {
-    hash(&(&column.rows, column.seat.synced, column.seat.dropped))
+    hash(&(&column.rows, column.layout_state.synced, column.layout_state.dropped))
 }
 
 fn hash(value: &impl Hash) -> u64 {

@@ -1,7 +1,7 @@
 //! SVG images of scenarios and of the explorer's states.
 //!
-//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
-//! counterexample.
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
+//! is its counterexample.
 
 use std::fs;
 
@@ -58,7 +58,9 @@ fn explorer_draws_the_path_to_a_state() {
     let failure = search(&world, mutant.size.search)
         .failure
         .expect("the mutant is detected");
-    let trace = failure.way.expect("a counterexample in the world of rows has a trace");
+    let trace = failure
+        .counterexample
+        .expect("a counterexample in the world of rows has a trace");
     let svg = world.as_svg(trace).expect("the trace can be drawn");
     assert_well_formed(&svg);
     assert!(svg.contains(">node<") && svg.contains("returns:"), "{svg}");

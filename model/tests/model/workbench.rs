@@ -25,7 +25,7 @@ fn satisfies(guarantee: Guarantee, script: &str, history: &[(u16, Outcome)]) -> 
     let mut state = State::<Quorum>::new(1, 1, history.len());
     for (progress, (after, outcome)) in state.ops.iter_mut().zip(history) {
         let outcome = outcome.clone();
-        *progress = Progress::Told { outcome, after: *after };
+        *progress = Progress::Responded { outcome, after: *after };
     }
     guarantee.holds(&ABD, &script, &state)
 }

@@ -49,7 +49,7 @@ fn block_store(number: u8, payload: StorePayload) -> Entry {
         block: NAME,
         version: version(number),
         brought: payload,
-        events: vec![first, second, StoreEvent::Answered(StoreReply::Both)],
+        events: vec![first, second, StoreEvent::Replied(StoreReply::Both)],
     }))
 }
 

@@ -17,7 +17,7 @@ pub(super) fn election() -> Entry {
     let mut push_step = |input: Input<Candidate>, step: Step<Candidate, ConditionalOutcome<Candidate>>| {
         let identity = |candidate: &Candidate| *candidate;
         let output = trace::step(&step, &mut { identity }, |outcome, _| trace::elected(outcome, identity));
-        events.push(Event::Told(input, output));
+        events.push(Event::Stepped(input, output));
         if let Step::Ask(outgoing) = &step {
             events.extend(NODES.map(|node| Event::Sent(node, outgoing.request.clone())));
         }
@@ -25,7 +25,7 @@ pub(super) fn election() -> Entry {
     push_step(Input::Start(stamp(3)), election.start(stamp(3)));
     let promise = Reply::Promise {
         accepted: None,
-        floor: Stamp::ZERO,
+        watermark: Stamp::ZERO,
     };
     for (round, reply) in [(1, promise), (2, Reply::Accept)] {
         for node in &NODES[..2] {
@@ -86,7 +86,7 @@ fn wrong_election_step_is_reported() {
     let text = forged_report(|entries| {
         let events = &mut entries[ELECTION].election().events;
         let last = events.len() - 1;
-        let Event::Told(_, output) = &mut events[last] else {
+        let Event::Stepped(_, output) = &mut events[last] else {
             panic!("the last event is an input")
         };
         *output = Step::Done(Outcome::Conditional(ConditionalOutcome::Unknown));

@@ -3,8 +3,8 @@
 use trellis_model::trace::TraceFile;
 use trellis_spec::trace::{
     AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, LayoutsKnown, LayoutsStep, ListingRun,
-    MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedFloor, Record, RefusedStep, ReleaseStep,
-    ReplicaRecord, ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
+    MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedWatermark, Record, RefusedStep,
+    ReleaseStep, ReplicaRecord, ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
 };
 
 /// One frame of a trace file.
@@ -44,7 +44,7 @@ accessors! {
     reported: Reported(ReportStep),
     purge_decision: Judged(PurgeDecisionStep),
     purge: Forgotten(PurgedRow),
-    raised: Raised(RaisedFloor),
+    raised: Raised(RaisedWatermark),
     block_store: Kept(StoreRun),
     released: Released(ReleaseStep),
     deleted: Deleted(DeleteStep),

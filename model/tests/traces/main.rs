@@ -88,7 +88,7 @@ fn value(time: u64) -> Accepted<Row> {
 fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -> (Entry, Cell<Row>) {
     let stored = StoredRow {
         cell: cell.clone(),
-        floor: Stamp::ZERO,
+        watermark: Stamp::ZERO,
         gate: GateState::default(),
     };
     let knowledge = knowledge();
@@ -155,7 +155,7 @@ fn attempt() -> Entry {
         partition: Partition(5),
         view,
         sets,
-        made: write.made(&mut values),
+        kind: write.kind(&mut values),
         events: Vec::new(),
         values,
     };
@@ -184,7 +184,7 @@ fn header(incarnation: u64, part: u32) -> Entry {
 /// stamp 4, two pages, a rejected request and a layout change.
 fn valid_trace() -> (Vec<Entry>, Cell<Row>) {
     let (write, cell) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
-    let (read, cell) = step(&cell, &Request::Read(Fetch::Head), 0, 10);
+    let (read, cell) = step(&cell, &Request::Read(Fetch::Metadata), 0, 10);
     let (later, cell) = step(&cell, &Request::Write(value(4)), 11, 10);
     let (first, promised) = elector(&Cell::default(), prepare(3), 8);
     let (second, _) = elector(&promised, prepare(4), 9);
@@ -290,7 +290,7 @@ fn forged_reply_is_reported_with_location_and_description() {
 
 #[test]
 fn row_changed_between_two_steps_is_reported() {
-    let (other, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 10);
+    let (other, _) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 10);
     let text = forged_report(|entries| entries[STEP_READ] = other);
     assert_contains(
         &text,
@@ -334,7 +334,7 @@ fn driver_deviating_from_its_attempt_is_reported() {
         ],
     );
     let text = forged_report(|entries| {
-        entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Head))
+        entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Metadata))
     });
     assert_contains(
         &text,
@@ -344,7 +344,7 @@ fn driver_deviating_from_its_attempt_is_reported() {
         ],
     );
     let text = forged_report(|entries| {
-        entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Head))
+        entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Metadata))
     });
     assert_contains(&text, &["once", "to node 0000000000000008"]);
     let text = forged_report(|entries| {
@@ -354,7 +354,7 @@ fn driver_deviating_from_its_attempt_is_reported() {
     assert_contains(&text, &["a reply only to a request of that round"]);
     let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
-        events.push(Event::Told(Input::Patience, Step::Wait));
+        events.push(Event::Stepped(Input::StragglerTimeout, Step::Wait));
     });
     assert_contains(&text, &["straggler timeout", "nothing after the end"]);
 }
@@ -379,8 +379,8 @@ fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(5);
         let nack = Reply::Nack { seen: stamp(8) };
-        events.push(Event::Told(Input::Reply(1, NODES[1], nack.clone()), Step::Wait));
-        events[4] = Event::Told(Input::Reply(1, NODES[0], nack), Step::Wait);
+        events.push(Event::Stepped(Input::Reply(1, NODES[1], nack.clone()), Step::Wait));
+        events[4] = Event::Stepped(Input::Reply(1, NODES[0], nack), Step::Wait);
     });
     assert_contains(
         &text,
@@ -390,9 +390,9 @@ fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(4);
         let nack = Reply::Nack { seen: stamp(8) };
-        events.push(Event::Told(Input::Reply(1, NODES[0], nack), Step::Wait));
-        events.push(Event::Told(Input::Patience, Step::Again { above: stamp(8) }));
-        events.push(Event::Told(Input::Again(stamp(8)), Step::Wait));
+        events.push(Event::Stepped(Input::Reply(1, NODES[0], nack), Step::Wait));
+        events.push(Event::Stepped(Input::StragglerTimeout, Step::Again { above: stamp(8) }));
+        events.push(Event::Stepped(Input::Again(stamp(8)), Step::Wait));
     });
     assert_contains(&text, &["continue under 8.0007", "a stamp above 8.0007"]);
 }
@@ -402,7 +402,7 @@ fn crash_may_lose_only_changes_that_were_not_durable() {
     let (mut entries, _) = valid_trace();
     entries.truncate(SCAN);
     let after_restart = |cell: &Cell<Row>| {
-        let (read, _) = step(cell, &Request::Read(Fetch::Head), 0, 0);
+        let (read, _) = step(cell, &Request::Read(Fetch::Metadata), 0, 0);
         replay([part(1, &entries), part(2, &[header(2, 0), read])])
     };
     let (_, durable) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
@@ -418,7 +418,7 @@ fn crash_may_lose_only_changes_that_were_not_durable() {
     );
     // After a clean shutdown, every change must survive.
     let closed: Vec<Entry> = entries.iter().cloned().chain([Entry::Record(Record::Closed)]).collect();
-    let (read, _) = step(&durable, &Request::Read(Fetch::Head), 0, 0);
+    let (read, _) = step(&durable, &Request::Read(Fetch::Metadata), 0, 0);
     let report = replay([part(1, &closed), part(2, &[header(2, 0), read])]);
     assert_contains(&report.to_string(), &["as it was left"]);
 }
@@ -427,7 +427,7 @@ fn crash_may_lose_only_changes_that_were_not_durable() {
 fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     let (mut entries, _) = valid_trace();
     entries.truncate(SCAN);
-    let (read, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 0);
+    let (read, _) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 0);
     let mut with_loss = entries.clone();
     with_loss.extend([Entry::Record(Record::Lost(4)), read.clone()]);
     let report = replay_single(&with_loss);

@@ -24,7 +24,7 @@ pub(super) fn listing() -> Entry {
         from: b"n".to_vec(),
         to: b"o".to_vec(),
         limit: 2,
-        events: NODES.map(ListingEvent::Asked).to_vec(),
+        events: NODES.map(ListingEvent::Requested).to_vec(),
     };
     recorded(listing, run, |listing| {
         listing.on((NODES[0], scanned(&[b"na", b"nb"])));
@@ -96,7 +96,7 @@ fn wrongly_merged_or_requested_listing_is_reported() {
 #[test]
 fn wrong_sync_step_is_reported() {
     let text = forged_report(|entries| {
-        let SyncEvent::Told(_, SyncStep::Copy(rows)) = &mut entries[SYNC].sync().events[3] else {
+        let SyncEvent::Stepped(_, SyncStep::Copy(rows)) = &mut entries[SYNC].sync().events[3] else {
             panic!("the sync copies the pulled rows");
         };
         rows[0].1.ballot = stamp(2);
@@ -128,7 +128,7 @@ fn wrong_sync_step_is_reported() {
     );
     let text = forged_report(|entries| {
         let events = &mut entries[SYNC].sync().events;
-        events.push(SyncEvent::Told(SyncInput::Patience, SyncStep::Wait));
+        events.push(SyncEvent::Stepped(SyncInput::StragglerTimeout, SyncStep::Wait));
     });
     assert_contains(&text, &["nothing after the end"]);
 }

@@ -1,7 +1,7 @@
-//! Valid and forged traces of tombstone purges and purge watermarks (floors); see `docs/design/tombstones.md`.
+//! Valid and forged traces of tombstone purges and purge watermarks; see `docs/design/tombstones.md`.
 
 use trellis_spec::tombstone::SyncActivity;
-use trellis_spec::trace::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedFloor, ReportStep};
+use trellis_spec::trace::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedWatermark, ReportStep};
 
 use super::fencing::{PARTITION, second_layout, view};
 use super::*;
@@ -53,16 +53,16 @@ fn purge() -> Entry {
         grounds: purge_context(),
         key: b"nphotos".to_vec(),
         tombstone: stamp(5),
-        floor: stamp(5),
+        watermark: stamp(5),
         position: 12,
     }))
 }
 
 fn raised(entered: u64) -> Entry {
-    Entry::Record(Record::Raised(RaisedFloor {
+    Entry::Record(Record::Raised(RaisedWatermark {
         partition: PARTITION,
         entered: LayoutVersion(entered),
-        floor: stamp(7),
+        watermark: stamp(7),
         position: 22,
     }))
 }
@@ -76,15 +76,15 @@ fn lifecycle() -> Vec<Entry> {
     };
     let (write, cell) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
     let (deleted, _) = step(&cell, &Request::Write(deletion), 11, 10);
-    let (mut read_after_purge, cell) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 12);
-    read_after_purge.step().0.floor = stamp(5);
+    let (mut read_after_purge, cell) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 12);
+    read_after_purge.step().0.watermark = stamp(5);
     let mut pulled = pull(&cell);
     let page = pulled.page();
     page.cells.clear();
     page.durable = 22;
     page.of = PageOf::Pull {
         extent: Extent::Everything,
-        floor: stamp(7),
+        watermark: stamp(7),
     };
     let (start, end) = ([header(1, 0), layout_snapshot()], [raised(1), pulled]);
     let middle = [
@@ -173,7 +173,7 @@ fn purge_without_all_replicas_is_reported() {
 #[test]
 fn decreasing_watermark_is_reported() {
     let text = forged_report_of(lifecycle(), |entries| {
-        entries[READ_AFTER_PURGE].step().0.floor = stamp(4)
+        entries[READ_AFTER_PURGE].step().0.watermark = stamp(4)
     });
     assert_contains(
         &text,
@@ -183,7 +183,7 @@ fn decreasing_watermark_is_reported() {
             "recorded  4.0007",
         ],
     );
-    let text = forged_report_of(lifecycle(), |entries| entries[RAISED].raised().floor = stamp(4));
+    let text = forged_report_of(lifecycle(), |entries| entries[RAISED].raised().watermark = stamp(4));
     assert_contains(
         &text,
         &[
@@ -192,10 +192,10 @@ fn decreasing_watermark_is_reported() {
         ],
     );
     let text = forged_report_of(lifecycle(), |entries| {
-        let PageOf::Pull { floor, .. } = &mut entries[PULLED].page().of else {
+        let PageOf::Pull { watermark, .. } = &mut entries[PULLED].page().of else {
             panic!("the page belongs to a pull")
         };
-        *floor = stamp(6);
+        *watermark = stamp(6);
     });
     assert_contains(
         &text,
@@ -210,7 +210,7 @@ fn decreasing_watermark_is_reported() {
     entries[PULLED].page().durable = 21;
     entries[PULLED].page().of = PageOf::Pull {
         extent: Extent::Everything,
-        floor: stamp(5),
+        watermark: stamp(5),
     };
     let report = replay_single(&entries);
     assert!(report.is_good(), "{report}");
@@ -238,7 +238,7 @@ fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
         written_at: 21,
     }));
     newer.learn(third).unwrap();
-    let (mut read, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 22);
+    let (mut read, _) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 22);
     let served = read.step().0;
     served.shown = fencing_input(&newer, view(1, 3));
     served.shown.known_at = 21;
@@ -246,7 +246,7 @@ fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
         synced: LayoutVersion(1),
         raised: LayoutVersion(3),
     });
-    (served.view, served.entered, served.floor) = (view(1, 3), LayoutVersion(3), stamp(7));
+    (served.view, served.entered, served.watermark) = (view(1, 3), LayoutVersion(3), stamp(7));
     let entries = vec![header(1, 0), snapshot, learned, raised(3), read];
     let text = forged_report_of(entries, |entries| _ = entries.remove(3));
     assert_contains(

@@ -83,7 +83,7 @@ impl Store for MemoryKey {
         Ok(fencing_input(&knowledge, knowledge.view(PARTITION)).opened.unwrap())
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
+    fn watermark(&mut self) -> Loaded<Stamp> {
         Ok(Stamp::ZERO)
     }
 
@@ -143,7 +143,7 @@ impl MemoryKey {
         let input = fencing_input(&knowledge, knowledge.view(PARTITION));
         let header = Header {
             fence: fence(map_version),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             gate: ENABLED,
         };
         let request = replica::Request {
@@ -153,7 +153,7 @@ impl MemoryKey {
                 local_newest: input.newest,
                 view: input.asked,
                 sender_newest: input.newest,
-                needs_floor: true,
+                needs_watermark: true,
             },
             header: Some(&header),
             target: Target::of_row(&key),
@@ -200,7 +200,7 @@ impl MemoryKey {
     }
 
     fn read(&mut self, map_version: u64) -> Entry {
-        let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Head));
+        let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Metadata));
         self.serve(map_version, Operation::Key(ENABLED, &read))
     }
 }
@@ -209,7 +209,7 @@ impl MemoryKey {
 fn valid_trace() -> Vec<Entry> {
     let mut key = MemoryKey::default();
     let mut entries = vec![header(1, 0), layout_snapshot(), key.put(3), key.put(4), key.read(2)];
-    entries.extend([key.serve(2, Operation::Report(Fetch::Head)), key.read(1)]);
+    entries.extend([key.serve(2, Operation::Report(Fetch::Metadata)), key.read(1)]);
     entries
 }
 

@@ -39,7 +39,7 @@ pub(super) fn scan(cell: &Cell<Row>) -> Entry {
 pub(super) fn pull(cell: &Cell<Row>) -> Entry {
     let purpose = PageOf::Pull {
         extent: Extent::Everything,
-        floor: stamp(1),
+        watermark: stamp(1),
     };
     page(cell, b"", purpose)
 }
@@ -102,7 +102,7 @@ fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
         content: Content::Tombstone,
         ..value(5)
     };
-    let replay_with_floor = |floor| {
+    let replay_with_watermark = |watermark| {
         let (mut entries, cell) = valid_trace();
         let (deleted, _) = step(&cell, &Request::Write(deletion.clone()), 12, 12);
         let mut page = pull(&cell);
@@ -110,14 +110,14 @@ fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
         page.page().durable = 12;
         page.page().of = PageOf::Pull {
             extent: Extent::Everything,
-            floor: stamp(floor),
+            watermark: stamp(watermark),
         };
         entries.splice(SCAN.., [deleted, page]);
         replay_single(&entries)
     };
-    assert!(replay_with_floor(5).is_good());
+    assert!(replay_with_watermark(5).is_good());
     assert_contains(
-        &replay_with_floor(4).to_string(),
+        &replay_with_watermark(4).to_string(),
         &[
             "expected  the tombstone, or a purge watermark of at least 5.0007",
             "recorded  the purge watermark 4.0007",
@@ -134,7 +134,7 @@ fn page_that_differs_from_its_request_or_reply_is_reported() {
     let text = forged_report(|entries| {
         entries[PULL].page().of = PageOf::Pull {
             extent: Extent::Leaves(LeafSet::default()),
-            floor: stamp(1),
+            watermark: stamp(1),
         };
     });
     assert_contains(&text, &["rows of the requested leaves", "recorded  row `nphotos`"]);

@@ -10,7 +10,7 @@ use super::*;
 struct ResendsWriteBacks;
 
 impl Rules for ResendsWriteBacks {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         flaw == Flaw::WriteBackFollowsMove
     }
 }
@@ -27,7 +27,7 @@ fn interrupted_read<R: Rules>() -> Entry {
         partition: Partition(5),
         view,
         sets: sets.clone(),
-        made: read.made(&mut values),
+        kind: read.kind(&mut values),
         events: Vec::new(),
         values,
     };
@@ -91,7 +91,7 @@ fn sync_of_an_entering_node_must_store_its_gates() {
         sync.on(layout::SyncInput::Copied(Vec::new()));
     });
     let text = forged_report_of(vec![header(1, 0), layout_snapshot(), entry], |entries| {
-        let SyncEvent::Told(_, step) = &mut entries[2].sync().events[2] else {
+        let SyncEvent::Stepped(_, step) = &mut entries[2].sync().events[2] else {
             panic!("the second reply completes the page");
         };
         *step = SyncStep::Raise(stamp(1));

@@ -26,12 +26,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum ClientError {
     /// No node listens on the socket.
     #[error(
-        "no node is running in {folder}; start it with `trellis server --config FILE` or `trellis dev` (a service with \
+        "no node is running in {directory}; start it with `trellis server --config FILE` or `trellis dev` (a service with \
          `sudo systemctl start trellis`), or specify the data directory of a running node with --data"
     )]
     NotRunning {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// The path is not a directory.
     #[error("{path} is a file; use --data for the data directory of a node, or --config for its configuration file")]
@@ -40,20 +40,20 @@ pub enum ClientError {
         path: PathBuf,
     },
     /// The caller is neither root nor the node's user.
-    #[error("only root and the user that runs the node in {folder} can administer it; try sudo")]
+    #[error("only root and the user that runs the node in {directory} can administer it; try sudo")]
     NotAllowed {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// The node returned an error response.
     #[error(transparent)]
     Refused(#[from] AdminError),
     /// The connection failed or timed out, or the response was malformed. A requested change may or may not have taken
     /// effect.
-    #[error("the node in {folder} did not return a valid response: {problem}")]
-    NoAnswer {
+    #[error("the node in {directory} did not return a valid response: {problem}")]
+    NoResponse {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// A description of the failure.
         problem: String,
     },
@@ -79,7 +79,7 @@ impl Client {
             }
         }
         Err(first_error.unwrap_or(ClientError::NotRunning {
-            folder: data_dir.to_owned(),
+            directory: data_dir.to_owned(),
         }))
     }
 
@@ -230,9 +230,9 @@ fn candidate_directories(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
 fn connect_error(data_dir: PathBuf, error: &io::Error) -> ClientError {
     let is_any_of = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
     if is_any_of(&[io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused]) {
-        ClientError::NotRunning { folder: data_dir }
+        ClientError::NotRunning { directory: data_dir }
     } else if is_any_of(&[io::ErrorKind::PermissionDenied]) {
-        ClientError::NotAllowed { folder: data_dir }
+        ClientError::NotAllowed { directory: data_dir }
     } else if is_any_of(&[io::ErrorKind::NotADirectory]) {
         ClientError::NoFolder { path: data_dir }
     } else {
@@ -242,8 +242,8 @@ fn connect_error(data_dir: PathBuf, error: &io::Error) -> ClientError {
 
 fn response_error(data_dir: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
     let problem = problem.to_string();
-    ClientError::NoAnswer {
-        folder: data_dir,
+    ClientError::NoResponse {
+        directory: data_dir,
         problem,
     }
 }

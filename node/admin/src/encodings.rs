@@ -8,7 +8,7 @@ use proptest::prelude::{any, prop_assert, proptest};
 use trellis_cluster::WorkerReport;
 use trellis_cluster::folder::NodeName;
 use trellis_env::choices::{Choices, assert_json_round_trip};
-use trellis_storage::FolderState;
+use trellis_storage::DirectoryState;
 use trellis_store::{KeySummary, ShardReport};
 use trellis_strategies::{any_value, from_choices};
 
@@ -16,7 +16,7 @@ use crate::layout::Transition;
 use crate::status::LayoutStatus;
 use crate::status::redundancy::copies::CopiesStatus;
 use crate::{
-    AdminError, BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, LinkStatus,
+    AdminError, BlockDirectoryStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, LinkStatus,
     NewBucket, NewKeyName, NewKeyRights, NewNode, NewRight, NodeStatus, Status, StorageStatus,
 };
 
@@ -34,25 +34,25 @@ pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
         state: choices.any(),
         // Round-trip times are measured in whole microseconds.
         round_trip_ms: choices.any::<Option<u32>>().map(|us| f64::from(us) / 1e3),
-        last_heard_ms: choices.any(),
+        last_seen_ms: choices.any(),
         connections_lost: choices.any(),
         problem: choices.any(),
         differs: choices.any(),
-        answered_by: choices.any(),
+        replied_by: choices.any(),
     }
 }
 
 fn storage(choices: &mut Choices) -> StorageStatus {
     let state = |choices: &mut Choices| {
         choices.one_of(|previous, choices| match previous {
-            None => Some(FolderState::InUse),
-            Some(FolderState::InUse) => Some(FolderState::ReadOnly(choices.any())),
-            Some(FolderState::ReadOnly(_)) => Some(FolderState::Away(choices.any())),
-            Some(FolderState::Away(_)) => Some(FolderState::Emptied(choices.any())),
-            Some(FolderState::Emptied(_)) => None,
+            None => Some(DirectoryState::InUse),
+            Some(DirectoryState::InUse) => Some(DirectoryState::ReadOnly(choices.any())),
+            Some(DirectoryState::ReadOnly(_)) => Some(DirectoryState::Offline(choices.any())),
+            Some(DirectoryState::Offline(_)) => Some(DirectoryState::Emptied(choices.any())),
+            Some(DirectoryState::Emptied(_)) => None,
         })
     };
-    let directory = |choices: &mut Choices| BlockFolderStatus {
+    let directory = |choices: &mut Choices| BlockDirectoryStatus {
         path: choices.any(),
         capacity_bytes: choices.any(),
         used_bytes: choices.any(),
@@ -65,11 +65,11 @@ fn storage(choices: &mut Choices) -> StorageStatus {
         log_bytes: choices.any(),
         index_bytes: choices.any(),
         blocks_bytes: choices.any(),
-        block_folders: choices.list_of(directory),
+        block_dirs: choices.list_of(directory),
         free_bytes: choices.any(),
         min_free_bytes: choices.any(),
-        taking: choices.any(),
-        returning: choices.any(),
+        write_admission: choices.any(),
+        reclaimable: choices.any(),
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
     Status {
         version: choices.any(),
         id: choices.any(),
-        data_folder: choices.any(),
+        data_dir: choices.any(),
         uptime_seconds: choices.any(),
         health: choices.any(),
         layout: layout(choices),

@@ -85,7 +85,7 @@ pub use socket::{SOCKET_FILE, SocketError};
 pub use status::context::endpoints::Endpoints;
 pub use status::context::serving::ServingReport;
 pub use status::context::simulated::{SimulatedStatus, evaluate_simulated, simulated_status};
-pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
+pub use status::context::{AdminContext, MeasuredDirectories, NodeComponents};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
 pub use status::local::no_role::{NoRole, log_removal};
 pub use status::local::setup_variables::SetupVariables;
@@ -106,8 +106,8 @@ pub use status::verdict::problem::{Problem, ProblemCode, ProblemKind, Severity};
 pub use status::verdict::protection::Protection;
 pub use status::verdict::{Assessment, Verdict};
 pub use status::{
-    BlockFolderStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, NewAlias,
-    NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,
+    BlockDirectoryStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus,
+    NewAlias, NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,
     NodeStatus, RightSummary,
 };
 pub use status::{DiskReportState, LinkState, NodeDisks, NodeWork, Status, StorageStatus};

@@ -72,7 +72,7 @@ impl PortalHandler for AdminPages {
         self.respond(None, request, &mut None).await
     }
 
-    async fn answer_with_head(
+    async fn reply_with_metadata(
         &self,
         head: RequestHead<'_>,
         request: Result<PortalRequest, PortalError>,

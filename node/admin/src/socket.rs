@@ -19,10 +19,10 @@ const ROOT: u32 = 0;
 
 /// The admin socket could not be created.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot create the admin socket in {folder}: {source}")]
+#[error("cannot create the admin socket in {directory}: {source}")]
 pub struct SocketError {
     /// The data directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The error from the operating system.
     pub source: io::Error,
 }
@@ -62,7 +62,7 @@ pub(crate) fn listen(directory: &Path) -> Result<UnixListener, SocketError> {
         Ok(listener)
     };
     bind().map_err(|source| SocketError {
-        folder: directory.to_owned(),
+        directory: directory.to_owned(),
         source,
     })
 }

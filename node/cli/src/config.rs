@@ -144,7 +144,7 @@ impl Check {
         let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
         let (config, file) = trellis_config::Config::load_optional(argument)?;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
-        let is_running = is_locked(&config.data_folder);
+        let is_running = is_locked(&config.data_dir);
         if !is_running {
             report.warnings.extend(preflight::check_for_corruption(&config)?);
             match Listeners::open(&config).await {
@@ -159,11 +159,11 @@ impl Check {
             }
         }
         let (layout, name) = (&config.initial_layout, report.name);
-        let capacity = config.block_folder.iter().map(|directory| directory.capacity.0);
+        let capacity = config.block_dirs.iter().map(|directory| directory.capacity.0);
         let capacity = capacity.fold(0, u64::saturating_add);
         let (nodes, replicas, partitions) = (layout.nodes.len(), layout.replication_factor, layout.partitions);
         let current = match is_running {
-            true => current_layout(&config.data_folder).await,
+            true => current_layout(&config.data_dir).await,
             false => None,
         };
         let output = json!({
@@ -267,7 +267,7 @@ impl Generate {
                 &env,
                 &Generation {
                     nodes: self.nodes,
-                    folder,
+                    directory: folder,
                     s3: self.s3,
                     links: self.links,
                     admin: self.admin,
@@ -279,7 +279,7 @@ impl Generate {
                 &env,
                 &HostsGeneration {
                     hosts: self.hosts,
-                    folder,
+                    directory: folder,
                     s3: SocketAddr::new(ALL_INTERFACES, S3_PORT),
                     links: SocketAddr::new(ALL_INTERFACES, LINKS_PORT),
                     partitions: self.partitions,

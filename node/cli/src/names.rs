@@ -91,11 +91,11 @@ mod tests {
             address: None,
             state: LinkState::Connected,
             round_trip_ms: None,
-            last_heard_ms: None,
+            last_seen_ms: None,
             connections_lost: 0,
             problem: None,
             differs: None,
-            answered_by: None,
+            replied_by: None,
         }
     }
 

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::layout::Change;
 use trellis_admin::{ConfirmedDate, ForgetNode, ForgottenNode, NewNode, NoRole, NodeRole, NodeStatus};
-use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
+use trellis_cluster::folder::{NodeDirectory, NodeName, read_name};
 use trellis_config::membership::is_address;
 use trellis_env::Env;
 
@@ -160,7 +160,7 @@ impl Node {
                 }
                 let runtime = runtime()?;
                 let _runtime_guard = runtime.enter();
-                let name = NodeFolder::open_or_create(&args.data, &Env::real())?.name();
+                let name = NodeDirectory::open_or_create(&args.data, &Env::real())?.name();
                 audit::record(&args.data, "node init", json!({ "id": name }));
                 args.print(name)
             }

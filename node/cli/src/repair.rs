@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{Client, ClientError, DiscardVersion};
-use trellis_cluster::folder::NodeFolder;
+use trellis_cluster::folder::NodeDirectory;
 use trellis_cluster::{Job, WorkerReport, WorkerState};
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
@@ -147,7 +147,7 @@ impl ReplaceFolder {
     fn run(&self) -> CliResult {
         let data_dir = self.admin.data_dir()?;
         // Holding the lock ensures that the node is not running.
-        let _lock = NodeFolder::open(&data_dir)?;
+        let _lock = NodeDirectory::open(&data_dir)?;
         let allowed_loss = if self.lost {
             AllowedLoss::Blocks
         } else {

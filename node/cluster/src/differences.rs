@@ -81,7 +81,7 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
         return Some(first);
     }
     // Writes that were in flight have usually reached every replica after this delay.
-    let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
+    let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
     coordinator.env.clock.sleep(straggler_timeout).await;
     let second = first.and(compare_once(coordinator, place, DigestScope::ALL_ROWS).await?);
     if second.doubtful.is_empty() || replica.is_block_partition(place.partition) {
@@ -182,7 +182,7 @@ pub(crate) async fn compare_to_sync(
         me: coordinator.me(),
         sets: sources.pulled_sets(),
     };
-    let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
+    let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
     let replies = summaries(
         coordinator,
         place,
@@ -274,9 +274,9 @@ async fn trees(
         trees.get(&from).filter(|tree| tree.root() == root).cloned()
     };
     let summaries = replies.iter().filter_map(|(node, reply)| {
-        let (root, floor) = (*reply)?;
+        let (root, watermark) = (*reply)?;
         let tree = tree_of(*node, root)?;
-        Some((*node, Summary { tree, floor }))
+        Some((*node, Summary { tree, watermark }))
     });
     Some(summaries.collect_tree())
 }
@@ -296,8 +296,8 @@ fn roots(replies: &Replies<Option<Root>>) -> Replies<Digest> {
 }
 
 fn root(call_reply: CallReply) -> Option<Root> {
-    if let CallReply::Digest { root, floor } = call_reply {
-        Some((root, floor))
+    if let CallReply::Digest { root, watermark } = call_reply {
+        Some((root, watermark))
     } else {
         None
     }

@@ -303,7 +303,7 @@ impl LayoutServer<'_> {
                 self.replica.digests().spot_check_blocks().await;
                 let mut report = ReplicaReport {
                     is_old_copy: self.replica.peer_trust().is_some_and(PeerTrust::is_stale),
-                    disk_away: self.replica.block_store().has_unavailable_disk(),
+                    disk_offline: self.replica.block_store().has_unavailable_disk(),
                     ..self.replica.repairs().replica_report(&self.replica.env, &layouts.now())
                 };
                 if request == LayoutRequest::BriefEvidence {

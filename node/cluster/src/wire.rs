@@ -16,7 +16,7 @@ use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_spec::row::{Base, Blob, Extended, Object, Row};
 use trellis_spec::shard::ShardMap;
-use trellis_storage::{CORRUPT_VALUE, FOLDER_FORMAT};
+use trellis_storage::{CORRUPT_VALUE, DATA_FORMAT};
 
 /// The encoding version of all messages and rows.
 const VERSION: u8 = 1;
@@ -48,7 +48,7 @@ pub const SINCE_IDENTITY: u32 = 13;
 pub const SINCE_SHARES: u32 = 14;
 
 const _: () = assert!(
-    FOLDER_FORMAT == SINCE_SHARES,
+    DATA_FORMAT == SINCE_SHARES,
     "a new format needs a new link version, and a guard against the peers that cannot read it"
 );
 

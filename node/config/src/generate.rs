@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_may_generate_secret, check_no_node};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError, NodeName, check_may_generate_secret, check_no_node};
 use trellis_env::Env;
 use trellis_env::advice::advice;
 use trellis_env::ownership::create_dirs;
@@ -34,7 +34,7 @@ pub struct Generation {
     /// The number of nodes.
     pub nodes: u16,
     /// The output directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The first node's S3 address. The other nodes use the following ports.
     pub s3: SocketAddr,
     /// The first node's address for peer connections. The other nodes use the following ports. If `None`, the ports
@@ -55,7 +55,7 @@ pub struct HostsGeneration {
     /// The host name or IP address at which peers and clients reach each machine.
     pub hosts: Vec<String>,
     /// The output directory for the files of all nodes.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// Each node's S3 listen address.
     pub s3: SocketAddr,
     /// Each node's listen address for peer connections.
@@ -90,16 +90,16 @@ pub enum GenerateError {
         first: u16,
     },
     /// The output directory cannot be created. Nothing was changed.
-    #[error("cannot create {folder}: {source}{}", advice(source))]
-    Folder {
+    #[error("cannot create {directory}: {source}{}", advice(source))]
+    Directory {
         /// The directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The operating system's error.
         source: std::io::Error,
     },
     /// A data directory cannot be created. Other files may have been written.
     #[error(transparent)]
-    Node(#[from] FolderError),
+    Node(#[from] NodeDirectoryError),
     /// A file cannot be written. Other files may have been written.
     #[error(transparent)]
     File(#[from] SecretFileError),
@@ -151,7 +151,7 @@ pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, Generat
     });
     write(
         env,
-        &parameters.folder,
+        &parameters.directory,
         endpoints,
         all_addresses.collect(),
         parameters.partitions,
@@ -162,7 +162,7 @@ pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, Generat
 pub fn generate_for_hosts(env: &Env, parameters: &HostsGeneration) -> Result<Generated, GenerateError> {
     let HostsGeneration {
         hosts,
-        folder: dir,
+        directory: dir,
         s3,
         links,
         partitions,
@@ -193,8 +193,8 @@ fn write(
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
     check_no_node(dir)?;
-    create_dirs(dir).map_err(|source| GenerateError::Folder {
-        folder: dir.to_owned(),
+    create_dirs(dir).map_err(|source| GenerateError::Directory {
+        directory: dir.to_owned(),
         source,
     })?;
     let secret = dir.join(SECRET_FILE);
@@ -215,7 +215,7 @@ fn write(
     let mut nodes = Vec::new();
     for (number, addresses) in (1..).zip(all_addresses) {
         let name = format!("node-{number}");
-        let id = NodeFolder::open_or_create(&dir.join(&name), env)?.name();
+        let id = NodeDirectory::open_or_create(&dir.join(&name), env)?.name();
         nodes.push(PlannedNode { name, id, addresses });
     }
     let partitions = partitions.unwrap_or_else(|| partitions::recommended(nodes.len()));
@@ -344,7 +344,7 @@ mod tests {
                 let config = Config::parse(&config_text(node, &nodes, 1 << power), Path::new("/cluster/node.toml")).unwrap();
                 prop_assert_eq!(config.k2v.listen, node.addresses.k2v);
                 prop_assert_eq!(config.initial_layout.partitions, 1 << power);
-                prop_assert_eq!(&config.data_folder, Path::new(&node.name));
+                prop_assert_eq!(&config.data_dir, Path::new(&node.name));
                 prop_assert_eq!((config.s3.listen, config.links.listen), (node.addresses.s3, node.addresses.links));
                 prop_assert_eq!(config.admin.listen, node.addresses.admin.map(AdminListen::At));
                 let configured = config.initial_layout.nodes.iter().map(|node| (node.id, node.address.clone()));
@@ -359,7 +359,7 @@ mod tests {
         let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
         let parameters = HostsGeneration {
             hosts: ["garden", "192.0.2.7", "2001:db8::1"].map(str::to_owned).into(),
-            folder: home.path().join("cluster"),
+            directory: home.path().join("cluster"),
             s3: "0.0.0.0:3900".parse().unwrap(),
             links: "0.0.0.0:3901".parse().unwrap(),
             partitions: None,
@@ -381,7 +381,7 @@ mod tests {
         let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
         let parameters = Generation {
             nodes: 4,
-            folder: home.path().join("cluster"),
+            directory: home.path().join("cluster"),
             s3: "127.0.0.1:3900".parse().unwrap(),
             links: None,
             admin: Some("127.0.0.1:4000".parse().unwrap()),
@@ -397,7 +397,7 @@ mod tests {
             .collect();
         for (config, path) in configs.iter().zip(&generated.configs) {
             assert_eq!(config.initial_layout, configs[0].initial_layout);
-            let name = NodeFolder::open(&config.data_folder).unwrap().name();
+            let name = NodeDirectory::open(&config.data_dir).unwrap().name();
             assert!(config.initial_layout.nodes.iter().any(|node| node.id == name));
             config.cluster_secret(path).unwrap();
         }
@@ -407,7 +407,7 @@ mod tests {
         assert!(matches!(generate(&env, &parameters), Err(GenerateError::Exists(_))));
         let high = Generation {
             s3: "127.0.0.1:65533".parse().unwrap(),
-            folder: home.path().join("high"),
+            directory: home.path().join("high"),
             ..parameters
         };
         assert!(matches!(generate(&env, &high), Err(GenerateError::Ports { .. })));

@@ -43,7 +43,7 @@ use trellis_s3api::access::rate::{Rate, Rates};
 use trellis_s3api::front::{ANY_REGION, S3ServerConfig};
 use trellis_s3api::network::Network;
 use trellis_s3api::proxy::{Proxies, ProxyHeader};
-use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
+use trellis_storage::{BlockDirectoryConfig, BlocksConfig, RowsConfig};
 use trellis_store::NewKey;
 
 use crate::access_log::AccessLog;
@@ -73,8 +73,7 @@ pub const SECRET_VARIABLE: &str = "TRELLIS_CLUSTER_SECRET";
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The data directory.
-    #[serde(rename = "data_dir")]
-    pub data_folder: PathBuf,
+    pub data_dir: PathBuf,
     /// The file with the cluster secret. The secret may come from the environment instead.
     pub cluster_secret_file: Option<PathBuf>,
     /// A credentials file with an access key that is created when the cluster first starts.
@@ -134,7 +133,7 @@ pub struct Config {
     pub blocks: BlocksConfig,
     /// Directories for blocks, each on a separate disk. Without any, blocks are stored in the data directory.
     #[serde(default, rename = "block_dir")]
-    pub block_folder: Vec<BlockFolderConfig>,
+    pub block_dirs: Vec<BlockDirectoryConfig>,
     /// The cluster's first layout.
     pub initial_layout: InitialLayout,
 }
@@ -220,14 +219,14 @@ pub struct LogConfig {
 impl Config {
     /// The directories whose disks provide the node's capacity.
     pub fn disks(&self) -> Vec<&Path> {
-        match self.block_folder.as_slice() {
-            [] => vec![&self.data_folder],
+        match self.block_dirs.as_slice() {
+            [] => vec![&self.data_dir],
             dirs => dirs.iter().map(|dir| dir.path.as_path()).collect(),
         }
     }
 
     fn resolve_paths(&mut self, dir: &Path) {
-        self.data_folder = dir.join(&self.data_folder);
+        self.data_dir = dir.join(&self.data_dir);
         let optional = [
             &mut self.cluster_secret_file,
             &mut self.first_access_key_file,
@@ -240,7 +239,7 @@ impl Config {
             certificate.resolve_paths(dir);
         }
         self.webhook.iter_mut().for_each(|webhook| webhook.resolve_paths(dir));
-        for block_dir in &mut self.block_folder {
+        for block_dir in &mut self.block_dirs {
             block_dir.path = dir.join(&block_dir.path);
         }
     }
@@ -248,8 +247,8 @@ impl Config {
     fn check(&self) -> Result<(), BadValue> {
         limits::check(self)?;
         logging::check(&self.log.filter).map_err(|error| bad_value("log.filter", error))?;
-        let has_capacity = |dir: &BlockFolderConfig| dir.capacity.0 > 0;
-        if !self.block_folder.is_empty() && !self.block_folder.iter().any(has_capacity) {
+        let has_capacity = |dir: &BlockDirectoryConfig| dir.capacity.0 > 0;
+        if !self.block_dirs.is_empty() && !self.block_dirs.iter().any(has_capacity) {
             return Err(bad_value(
                 "block_dir.capacity",
                 "is 0 for every directory; at least one must accept blocks",
@@ -325,7 +324,7 @@ impl Config {
             timing: self.links.timing,
             bandwidth: self.bandwidth.clone(),
             rows: self.storage.clone(),
-            block_folders: self.block_folder.clone(),
+            block_dirs: self.block_dirs.clone(),
             blocks: self.blocks.clone(),
             front: S3ServerConfig {
                 region: s3.region.clone(),
@@ -353,7 +352,7 @@ impl Config {
             },
             public_url: s3.public_url.clone(),
             trace: self.trace.clone().map(|dir| TraceSettings {
-                folder: dir,
+                directory: dir,
                 max_bytes: self.trace_max_bytes,
                 percent: self.trace_percent,
             }),

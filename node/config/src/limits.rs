@@ -21,7 +21,7 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
         }
     }
     let timing = &config.links.timing;
-    if timing.beat_interval_ms > timing.peer_silence_ms / 2 {
+    if timing.heartbeat_interval_ms > timing.peer_timeout_ms / 2 {
         let problem = "must be at most half of peer_timeout_ms, so that one lost heartbeat does not close a connection";
         return Err(bad_value("links.timing.heartbeat_interval_ms", problem));
     }
@@ -52,10 +52,10 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("s3.delete_parallelism", s3.delete_parallelism as u64, 1..=1000),
         ("s3.key_requests_per_s", s3.key_requests_per_s, 0..=1_000_000_000),
         ("s3.key_bytes_per_s", s3.key_bytes_per_s, 0..=TIB),
-        ("links.timing.peer_timeout_ms", timing.peer_silence_ms, 100..=600_000),
+        ("links.timing.peer_timeout_ms", timing.peer_timeout_ms, 100..=600_000),
         (
             "links.timing.heartbeat_interval_ms",
-            timing.beat_interval_ms,
+            timing.heartbeat_interval_ms,
             10..=300_000,
         ),
         (
@@ -67,24 +67,28 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("links.timing.reconnect_max_ms", timing.reconnect_max_ms, 1..=600_000),
         ("links.timing.close_grace_ms", timing.close_grace_ms, 0..=600_000),
         ("limits.request_deadline_ms", limits.request_deadline_ms, 100..=600_000),
-        ("limits.straggler_timeout_ms", limits.patience_ms, 1..=60_000),
+        ("limits.straggler_timeout_ms", limits.straggler_timeout_ms, 1..=60_000),
         ("limits.hedge_ms", limits.hedge_ms, 1..=60_000),
-        ("limits.resend_delay_ms", limits.resend_pause_ms, 1..=60_000),
+        ("limits.resend_delay_ms", limits.resend_delay_ms, 1..=60_000),
         ("limits.linger_ms", limits.linger_ms, 0..=600_000),
         (
             "limits.contention_backoff_max_ms",
-            limits.contention_pause_max_ms,
+            limits.contention_backoff_max_ms,
             1..=60_000,
         ),
         ("limits.block_deadline_ms", limits.block_deadline_ms, 100..=600_000),
-        ("limits.status_interval_ms", limits.greet_interval_ms, 100..=60_000),
+        ("limits.status_interval_ms", limits.status_interval_ms, 100..=60_000),
         ("limits.gossip_interval_ms", limits.gossip_interval_ms, 100..=60_000),
         ("limits.sync_parallelism", limits.sync_parallelism as u64, 1..=256),
-        ("limits.sync_retry_delay_ms", limits.sync_pause_ms, 10..=600_000),
+        ("limits.sync_retry_delay_ms", limits.sync_retry_delay_ms, 10..=600_000),
         ("limits.sync_busy_bytes_per_s", limits.sync_busy_bytes_per_s, KIB..=TIB),
-        ("limits.repair_interval_ms", limits.repair_pause_ms, 10..=DAY_MS),
+        ("limits.repair_interval_ms", limits.repair_interval_ms, 10..=DAY_MS),
         ("limits.absent_after_s", limits.absent_after_s, 0..=365 * DAY_MS / 1000),
-        ("limits.scrub_interval_s", limits.scrub_pause_s, 1..=365 * DAY_MS / 1000),
+        (
+            "limits.scrub_interval_s",
+            limits.scrub_interval_s,
+            1..=365 * DAY_MS / 1000,
+        ),
         ("limits.scrub_bytes_per_s", limits.scrub_bytes_per_s, KIB..=TIB),
         ("limits.clock_skew_max_ms", limits.clock_skew_max_ms, 100..=DAY_MS),
         (
@@ -100,28 +104,28 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("limits.linger_bytes", limits.linger_bytes as u64, 0..=TIB),
         (
             "limits.upload_timeout_max_s",
-            limits.upload_valid_s,
+            limits.upload_timeout_max_s,
             1..=365 * DAY_MS / 1000,
         ),
         ("limits.upload_idle_s", limits.upload_idle_s, 0..=365 * DAY_MS / 1000),
         (
             "limits.upload_timeout_min_s",
-            limits.upload_least_s,
+            limits.upload_timeout_min_s,
             1..=365 * DAY_MS / 1000,
         ),
-        ("limits.upload_min_rate_kib_s", limits.upload_slowest_kib_s, 1..=GIB),
+        ("limits.upload_min_rate_kib_s", limits.upload_min_rate_kib_s, 1..=GIB),
         ("limits.completion_valid_ms", limits.completion_valid_ms, 1000..=DAY_MS),
         ("limits.scan_deadline_ms", limits.scan_deadline_ms, 100..=DAY_MS),
-        ("limits.metadata_cache_ttl_ms", limits.control_cache_ms, 0..=DAY_MS),
+        ("limits.metadata_cache_ttl_ms", limits.metadata_cache_ttl_ms, 0..=DAY_MS),
         (
             "limits.deletion_abandoned_ms",
             limits.deletion_abandoned_ms,
             1000..=DAY_MS,
         ),
-        ("limits.gc_interval_ms", limits.collect_pause_ms, 10..=DAY_MS),
-        ("limits.gc_grace_ms", limits.collect_grace_ms, 0..=30 * DAY_MS),
-        ("limits.gc_grace_full_ms", limits.collect_grace_full_ms, 0..=30 * DAY_MS),
-        ("limits.gc_steps_per_s", limits.collect_steps_per_s, 1..=1_000_000),
+        ("limits.gc_interval_ms", limits.gc_interval_ms, 10..=DAY_MS),
+        ("limits.gc_grace_ms", limits.gc_grace_ms, 0..=30 * DAY_MS),
+        ("limits.gc_grace_full_ms", limits.gc_grace_full_ms, 0..=30 * DAY_MS),
+        ("limits.gc_steps_per_s", limits.gc_steps_per_s, 1..=1_000_000),
         ("limits.shard_interval_ms", limits.shard_interval_ms, 10..=DAY_MS),
         (
             "limits.shard_min_imbalance_bytes",
@@ -138,7 +142,7 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("storage.segment_bytes", storage.segment_bytes, MIB..=GIB),
         (
             "storage.compaction_min_garbage_bytes",
-            storage.waste_bytes,
+            storage.compaction_min_garbage_bytes,
             MIB..=1 << 50,
         ),
         ("storage.cache_bytes", storage.cache_bytes, MIB..=1 << 50),

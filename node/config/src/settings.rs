@@ -5,7 +5,7 @@ use trellis_cluster::events::WebhookConfig;
 use trellis_cluster::trace::TraceSettings;
 use trellis_link::Timing;
 use trellis_s3api::front::S3ServerConfig;
-use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
+use trellis_storage::{BlockDirectoryConfig, BlocksConfig, RowsConfig};
 
 use crate::BandwidthConfig;
 
@@ -21,7 +21,7 @@ pub struct Settings {
     /// The row store. Its free-space reserve also applies to the disks for blocks.
     pub rows: RowsConfig,
     /// The directories for blocks. If empty, blocks are stored in the data directory.
-    pub block_folders: Vec<BlockFolderConfig>,
+    pub block_dirs: Vec<BlockDirectoryConfig>,
     /// The storage format of blocks.
     pub blocks: BlocksConfig,
     /// The settings of the S3 server. At startup, the node puts its own clock and health check into them.

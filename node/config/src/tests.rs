@@ -191,9 +191,9 @@ fn invalid_values_are_reported_with_their_key() {
 fn block_directories_need_a_path_and_a_capacity() {
     let config_with = |block_dirs: &str| parse(&format!("{EXAMPLE}\n{block_dirs}"));
     let block_dir = |capacity: &str| format!("[[block_dir]]\npath = \"/mnt/a\"\ncapacity = {capacity}\n");
-    assert_eq!(parse(EXAMPLE).unwrap().block_folder, []);
+    assert_eq!(parse(EXAMPLE).unwrap().block_dirs, []);
     let config = config_with(&(block_dir("\"2TB\"") + &block_dir("1_000"))).unwrap();
-    let capacities = config.block_folder.iter().map(|block_dir| block_dir.capacity.0);
+    let capacities = config.block_dirs.iter().map(|block_dir| block_dir.capacity.0);
     assert_eq!(capacities.collect::<Vec<_>>(), [2_000_000_000_000, 1_000]);
     for (capacity, expected) in [
         ("\"2T\"", "500GB, 2TB"),
@@ -214,7 +214,7 @@ fn relative_paths_resolve_against_the_configuration_directory() {
     let text = EXAMPLE.replace("\"/var/lib/trellis\"", "\"data\"");
     std::fs::write(&path, text).unwrap();
     let config = Config::load(&path).unwrap();
-    assert_eq!(config.data_folder, home.path().join("data"));
+    assert_eq!(config.data_dir, home.path().join("data"));
     assert_eq!(config.trace, None, "tracing is off by default");
     let secret = config.cluster_secret_file.unwrap();
     assert_eq!(

@@ -102,7 +102,7 @@ pub struct NodeRules;
 
 #[cfg(any(debug_assertions, feature = "seeded-bugs"))]
 impl trellis_spec::flaw::Rules for NodeRules {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         is_selected(Bug::Protocol(flaw))
     }
 }
@@ -120,7 +120,7 @@ const _: NodeRules = {
 
 /// Whether this guard is disabled.
 #[inline]
-pub fn lacks(flaw: NodeFlaw) -> bool {
+pub fn has_flaw(flaw: NodeFlaw) -> bool {
     is_selected(Bug::Driver(flaw))
 }
 

@@ -90,7 +90,7 @@ pub mod table {
         /// Undelivered events, subdivided by [`event_record`](super::event_record).
         EVENTS = b'e';
         /// The purge watermark of each partition.
-        FLOORS = b'f';
+        WATERMARKS = b'f';
         /// The hints of the garbage collector, subdivided by [`garbage_record`](super::garbage_record). Earlier
         /// releases ignore them.
         GARBAGE = b'g';
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(table::CEILINGS, b'c');
         assert_eq!(table::DISAGREEMENTS, b'd');
         assert_eq!(table::EVENTS, b'e');
-        assert_eq!(table::FLOORS, b'f');
+        assert_eq!(table::WATERMARKS, b'f');
         assert_eq!(table::HEADS, b'h');
         assert_eq!(table::INLINE_BODIES, b'i');
         assert_eq!(table::LAYOUTS, b'l');

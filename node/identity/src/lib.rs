@@ -93,7 +93,7 @@ impl Identity {
     }
 
     fn cache_period(&self) -> Duration {
-        Duration::from_millis(self.0.store.coordinator.limits.control_cache_ms)
+        Duration::from_millis(self.0.store.coordinator.limits.metadata_cache_ttl_ms)
     }
 
     fn states(&self) -> MutexGuard<'_, BTreeMap<Revision, Arc<ProviderState>>> {

@@ -287,7 +287,7 @@ pub(crate) async fn use_connection(
     peer.set_lost(lane);
     if lane == Lane::Control && !unneeded.is_cancelled() {
         // A new address or a restarted router breaks both connections, but an idle one would fail only when it is used.
-        peer.close_if_silent(Lane::Bulk, Duration::from_millis(shared.timing.peer_silence_ms / 2));
+        peer.close_if_silent(Lane::Bulk, Duration::from_millis(shared.timing.peer_timeout_ms / 2));
     }
     calling.close();
     tracing::info!(peer = %peer.id, ?lane, ending = %close_reason, "connection closed");

@@ -88,11 +88,9 @@ impl Message {
 pub struct Timing {
     /// A connection closes if it receives no data for this long. Rounded down to a multiple of the heartbeat interval,
     /// with a minimum of two intervals.
-    #[serde(rename = "peer_timeout_ms")]
-    pub peer_silence_ms: u64,
+    pub peer_timeout_ms: u64,
     /// The interval between pings. It should be a fraction of `peer_silence_ms`.
-    #[serde(rename = "heartbeat_interval_ms")]
-    pub beat_interval_ms: u64,
+    pub heartbeat_interval_ms: u64,
     /// The time limit for opening a TCP connection, and again for the handshake on it.
     pub handshake_timeout_ms: u64,
     /// The minimum delay between two attempts to connect to a peer.
@@ -106,8 +104,8 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            peer_silence_ms: 2_000,
-            beat_interval_ms: 400,
+            peer_timeout_ms: 2_000,
+            heartbeat_interval_ms: 400,
             handshake_timeout_ms: 5_000,
             reconnect_min_ms: 20,
             reconnect_max_ms: 2_000,
@@ -128,7 +126,7 @@ impl Timing {
 
     /// The number of heartbeat intervals without incoming data after which a connection closes.
     pub(crate) fn silent_beats_max(&self) -> u64 {
-        (self.peer_silence_ms / self.beat_interval_ms.max(1)).max(2)
+        (self.peer_timeout_ms / self.heartbeat_interval_ms.max(1)).max(2)
     }
 
     /// The exponential backoff before attempt number `attempt`, counted from 0. `random` is a uniformly random value
@@ -271,10 +269,10 @@ mod tests {
 
     #[test]
     fn peer_timeout_is_at_least_two_heartbeats() {
-        let beats = |peer_silence_ms, beat_interval_ms| {
+        let beats = |peer_timeout_ms, heartbeat_interval_ms| {
             Timing {
-                peer_silence_ms,
-                beat_interval_ms,
+                peer_timeout_ms,
+                heartbeat_interval_ms,
                 ..Timing::default()
             }
             .silent_beats_max()

@@ -104,11 +104,11 @@ pub enum WriteAdmission {
 pub enum RowsError {
     /// The disk is too full for this batch. Nothing was written; reads continue.
     #[error(
-        "the disk that holds {folder} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
+        "the disk that holds {directory} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
     )]
     Full {
         /// The directory of the row store.
-        folder: String,
+        directory: String,
         /// The free space that the batch requires.
         min_free_bytes: u64,
     },
@@ -178,7 +178,7 @@ pub trait Rows: Send + Sync {
         Position::default()
     }
     /// Which writes the store currently accepts. A store without a disk accepts all.
-    fn taking(&self) -> WriteAdmission {
+    fn write_admission(&self) -> WriteAdmission {
         WriteAdmission::Everything
     }
     /// The temporary fault because of which the store rejects writes as if its disk were full, if there is one.

@@ -181,7 +181,7 @@ impl NodeBuilder {
         // The task that sends status messages must not keep the row store open.
         let rows = Arc::downgrade(&self.rows);
         let commit_counter = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
-        let interval = Duration::from_millis(self.limits.greet_interval_ms);
+        let interval = Duration::from_millis(self.limits.status_interval_ms);
         self.trust.start_greeting(&network, Arc::new(commit_counter), interval);
         let coordinator = Arc::new(Coordinator::new(self.env, self.limits, replica, network));
         let store = ClusterStore::new(coordinator.clone(), wrapping, Some(events.clone()));

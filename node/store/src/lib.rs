@@ -277,7 +277,7 @@ impl Gatekeeper for ClusterStore {
 /// Converts a failed read of rows into the error for the client.
 fn read_failed(error: ClusterError) -> StoreError {
     match error {
-        ClusterError::Unreached | ClusterError::Unknown => {
+        ClusterError::NoQuorum | ClusterError::Unknown => {
             StoreError::Unavailable("too few replicas responded in time".to_owned())
         }
         ClusterError::Gated | ClusterError::Overloaded => StoreError::SlowDown,
@@ -291,7 +291,7 @@ fn read_failed(error: ClusterError) -> StoreError {
 fn write_failed(error: ClusterError) -> StoreError {
     match error {
         ClusterError::Unknown => StoreError::OutcomeUnknown,
-        ClusterError::Unreached
+        ClusterError::NoQuorum
         | ClusterError::Corrupt
         | ClusterError::Gated
         | ClusterError::Full

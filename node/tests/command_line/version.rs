@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use trellis_link::VERSION;
-use trellis_storage::FOLDER_FORMAT;
+use trellis_storage::DATA_FORMAT;
 
 use super::support::ok;
 
@@ -34,7 +34,7 @@ fn long_version_adds_the_commit_and_the_formats_to_the_released_first_line() {
     assert_eq!(lines[0], first);
     assert!(lines[1].starts_with("commit: "), "{version}");
     let formats = [
-        format!("data formats: 3 to {FOLDER_FORMAT}"),
+        format!("data formats: 3 to {DATA_FORMAT}"),
         format!("link versions: 21 to {VERSION}"),
     ];
     assert_eq!(lines[2..], formats);

@@ -13,7 +13,7 @@
 //!
 //! A bucket policy cannot lock the owner out, because the owner can always read, replace and delete the policy.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 pub(crate) mod acl;
 pub(crate) mod actions;
@@ -44,7 +44,7 @@ const LIMIT_EXCEEDED: &str = "the request exceeds the limits of policy evaluatio
 
 /// The owner that is recorded in the metadata of an object or upload; `None` if it belongs to the bucket owner.
 pub fn owner_of(metadata: &Metadata) -> Option<AccessKey> {
-    metadata.beside.get(ACL).and_then(|text| Acl::parse(text))?.owner
+    metadata.internal.get(ACL).and_then(|text| Acl::parse(text))?.owner
 }
 
 /// The access settings of a bucket, parsed once for each change.

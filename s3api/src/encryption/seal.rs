@@ -1,6 +1,6 @@
 //! The *seal* of an encrypted object: its encryption method and its wrapped key, stored in its metadata.
 //!
-//! The entries are part of [`Metadata::beside`], the internal metadata that the server stores with an object.
+//! The entries are part of [`Metadata::internal`], the internal metadata that the server stores with an object.
 
 use std::collections::BTreeMap;
 
@@ -227,10 +227,10 @@ impl Seal {
 
     /// Reads the seal from an object's metadata; `None` if the object is not encrypted.
     pub fn from_metadata(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
-        Seal::from_internal_metadata(&metadata.beside)
+        Seal::from_internal_metadata(&metadata.internal)
     }
 
-    /// Like [`from_metadata`](Self::from_metadata), given only the internal metadata ([`Metadata::beside`]).
+    /// Like [`from_metadata`](Self::from_metadata), given only the internal metadata ([`Metadata::internal`]).
     pub fn from_internal_metadata(internal_metadata: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
         let Some(sealed) = internal_metadata.get(SEALED_KEY) else {
             return Ok(None);
@@ -252,7 +252,7 @@ impl Seal {
         parse().map(Some).ok_or(UnsealError::Broken)
     }
 
-    /// The entries to store in [`Metadata::beside`].
+    /// The entries to store in [`Metadata::internal`].
     pub fn to_internal_metadata(&self) -> BTreeMap<String, String> {
         let response_headers = self.response_headers().into_iter();
         let mut internal_metadata: BTreeMap<_, _> =
@@ -373,7 +373,7 @@ pub async fn check_key_exists(
 pub(crate) fn response_headers(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
     RESPONSE_HEADERS
         .into_iter()
-        .filter_map(|name| Some((name, metadata.beside.get(name)?.as_str())))
+        .filter_map(|name| Some((name, metadata.internal.get(name)?.as_str())))
 }
 
 #[cfg(test)]

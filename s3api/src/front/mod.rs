@@ -315,7 +315,7 @@ impl ServerState {
             });
         }
         let server = Arc::clone(self);
-        let wait = Duration::from_millis(self.config.early_answer_ms);
+        let wait = Duration::from_millis(self.config.early_response_ms);
         Box::pin(delayed::respond(wait, |early_response| {
             // The operation can outlive this call, so it has its own task context.
             let context = TaskContext {

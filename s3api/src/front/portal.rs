@@ -120,7 +120,7 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Response<Bytes>> + Send;
 
     /// The method that the portal calls for each request. By default it calls [`PortalHandler::answer`].
-    fn answer_with_head(
+    fn reply_with_metadata(
         &self,
         _head: RequestHead<'_>,
         portal_request: Result<PortalRequest, PortalError>,
@@ -209,7 +209,7 @@ impl<P: PortalHandler> Portal<P> {
             Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {
                 let attempt = || {
                     self.handler
-                        .answer_with_head(head, Ok(request.clone()))
+                        .reply_with_metadata(head, Ok(request.clone()))
                         .map(Ok::<_, S3Error>)
                 };
                 match meter::respond(account, attempt).await {
@@ -220,7 +220,7 @@ impl<P: PortalHandler> Portal<P> {
             request => request,
         };
         self.handler
-            .answer_with_head(head, unmetered.map_err(portal_error))
+            .reply_with_metadata(head, unmetered.map_err(portal_error))
             .await
     }
 

@@ -4,19 +4,19 @@
 //! the write has no retention, and returns the lock in the metadata of reads. A copy never inherits the lock of its
 //! source.
 //!
-//! The lock is part of [`Metadata::beside`], the internal metadata that the server stores with an object.
+//! The lock is part of [`Metadata::internal`], the internal metadata that the server stores with an object.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Metadata, Timestamp};
 use crate::error::StoreError;
 
-/// The header with the retention mode, and its name in [`Metadata::beside`].
+/// The header with the retention mode, and its name in [`Metadata::internal`].
 pub const MODE: &str = "x-amz-object-lock-mode";
-/// The header with the end of the retention. In [`Metadata::beside`], its value is in milliseconds since the Unix
+/// The header with the end of the retention. In [`Metadata::internal`], its value is in milliseconds since the Unix
 /// epoch.
 pub const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-/// The header with the status of the legal hold, and its name in [`Metadata::beside`].
+/// The header with the status of the legal hold, and its name in [`Metadata::internal`].
 pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 
 /// Who can override a retention.
@@ -85,7 +85,7 @@ impl Mode {
 impl Lock {
     /// The lock in an object's metadata.
     pub fn from_metadata(metadata: &Metadata) -> Lock {
-        let value = |name: &str| metadata.beside.get(name).map(String::as_str);
+        let value = |name: &str| metadata.internal.get(name).map(String::as_str);
         let mode = value(MODE).and_then(Mode::parse);
         let until = value(RETAIN_UNTIL).and_then(|ms| ms.parse().ok().map(Timestamp::from_ms));
         Lock {
@@ -113,8 +113,8 @@ impl Lock {
         ];
         for (name, value) in values {
             match value {
-                Some(value) => metadata.beside.insert(name.to_owned(), value),
-                None => metadata.beside.remove(name),
+                Some(value) => metadata.internal.insert(name.to_owned(), value),
+                None => metadata.internal.remove(name),
             };
         }
     }

@@ -84,10 +84,11 @@ pub struct Metadata {
     pub user: BTreeMap<String, String>,
     /// The internal metadata: all other attributes, such as tags, the ACL and encryption parameters, by lower-case
     /// header name (`x-amz-tagging`).
-    pub beside: BTreeMap<String, String>,
+    #[serde(rename = "beside")]
+    pub internal: BTreeMap<String, String>,
 }
 
-/// A change to the internal metadata ([`Metadata::beside`]): the new value of each header, or `None` to remove it.
+/// A change to the internal metadata ([`Metadata::internal`]): the new value of each header, or `None` to remove it.
 pub type InternalMetadataChange = BTreeMap<String, Option<String>>;
 
 /// The attributes of an object, without its content.
@@ -136,12 +137,12 @@ impl ObjectKey {
 }
 
 impl Metadata {
-    /// Applies a change to the internal metadata ([`beside`](Self::beside)).
+    /// Applies a change to the internal metadata ([`internal`](Self::internal)).
     pub fn change(&mut self, change: &InternalMetadataChange) {
         for (name, value) in change {
             match value {
-                Some(value) => self.beside.insert(name.clone(), value.clone()),
-                None => self.beside.remove(name),
+                Some(value) => self.internal.insert(name.clone(), value.clone()),
+                None => self.internal.remove(name),
             };
         }
     }

@@ -1,4 +1,4 @@
-//! Version IDs. A store reports the ID of an object in its internal metadata, [`Metadata::beside`].
+//! Version IDs. A store reports the ID of an object in its internal metadata, [`Metadata::internal`].
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Metadata;
 
-/// The response header with a version ID, and its name in [`Metadata::beside`].
+/// The response header with a version ID, and its name in [`Metadata::internal`].
 pub const VERSION_ID: &str = "x-amz-version-id";
 /// The maximum length of a version ID.
 pub const VERSION_ID_MAX_BYTES: usize = 64;
@@ -46,12 +46,12 @@ impl VersionId {
 
     /// The ID in an object's metadata; `None` in a bucket that never had versioning.
     pub fn from_metadata(metadata: &Metadata) -> Option<VersionId> {
-        VersionId::parse(metadata.beside.get(VERSION_ID)?)
+        VersionId::parse(metadata.internal.get(VERSION_ID)?)
     }
 
     /// Records the ID in an object's metadata.
     pub fn write_to(&self, metadata: &mut Metadata) {
-        metadata.beside.insert(VERSION_ID.to_owned(), self.0.clone());
+        metadata.internal.insert(VERSION_ID.to_owned(), self.0.clone());
     }
 }
 

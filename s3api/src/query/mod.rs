@@ -53,7 +53,7 @@ pub trait Attributes {
     /// The modification time.
     fn modified(&self) -> Timestamp;
     /// A stored header, by its lower-case name: the content type, user metadata or an entry of the internal metadata,
-    /// [`Metadata::beside`](crate::object::Metadata::beside).
+    /// [`Metadata::internal`](crate::object::Metadata::internal).
     fn header(&self, name: &str) -> Option<&str>;
 }
 

@@ -52,7 +52,7 @@ pub struct S3ServerConfig {
     /// How long a copy or a multipart completion may run before its response starts, with white space that keeps the
     /// connection alive. As on AWS, a later error is reported in the body of the `200` response. The response starts
     /// later if its headers are not known yet.
-    pub early_answer_ms: u64,
+    pub early_response_ms: u64,
     /// The encryption of objects for which neither the request nor the bucket specifies one.
     pub default_encryption: Option<Defaults>,
     /// Whether SSE-C keys are accepted from other machines without TLS, which exposes them to eavesdropping.
@@ -100,7 +100,7 @@ impl Default for S3ServerConfig {
             header_read_timeout_ms: 30_000,
             body_idle_timeout_ms: 60_000,
             idle_timeout_ms: 180_000,
-            early_answer_ms: 2_000,
+            early_response_ms: 2_000,
             default_encryption: None,
             customer_keys_over_http: false,
             shutdown_delay_ms: 0,

@@ -13,7 +13,7 @@ use crate::object::Metadata;
 use crate::routing::headers::LOCK;
 use crate::tags::{Tag, Tags};
 
-/// The entry of the internal metadata ([`Metadata::beside`]) that stores the headers. Clients never see it.
+/// The entry of the internal metadata ([`Metadata::internal`]) that stores the headers. Clients never see it.
 const RECORD: &str = "x-trellis-upload-headers";
 
 /// The part of a CreateMultipartUpload request that policies depend on.
@@ -26,7 +26,7 @@ pub(super) struct UploadContext {
 impl UploadContext {
     /// The context of an upload with this metadata.
     pub(super) fn from_metadata(metadata: &Metadata) -> UploadContext {
-        let recorded = metadata.beside.get(RECORD).and_then(|text| Tags::decode(text));
+        let recorded = metadata.internal.get(RECORD).and_then(|text| Tags::decode(text));
         UploadContext {
             headers: recorded.unwrap_or_else(|| implied_headers(metadata)),
             tags: Tags::from_metadata(metadata),
@@ -37,14 +37,14 @@ impl UploadContext {
     pub(super) fn record(request_headers: &HeaderMap, metadata: &mut Metadata) {
         let sent_headers = collect(|name| headers::text(request_headers, name).ok().flatten());
         if sent_headers != implied_headers(metadata) {
-            metadata.beside.insert(RECORD.to_owned(), sent_headers.encode());
+            metadata.internal.insert(RECORD.to_owned(), sent_headers.encode());
         }
     }
 }
 
 /// The headers that would give an upload this metadata.
 fn implied_headers(metadata: &Metadata) -> Tags {
-    let stored = |name: &str| metadata.beside.get(name).map(String::as_str);
+    let stored = |name: &str| metadata.internal.get(name).map(String::as_str);
     collect(|name| match name {
         ACL => Acl::parse(stored(ACL)?)?.canned_name(),
         "x-amz-storage-class" => metadata.storage_class.as_deref(),

@@ -1,6 +1,6 @@
 //! Which settings make a bucket public.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ pub fn honors_public_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
 
 /// Whether the ACL of an object grants access to anonymous users or to every access key.
 pub fn has_public_acl(metadata: &Metadata) -> bool {
-    let acl = metadata.beside.get(ACL).and_then(|text| Acl::parse(text));
+    let acl = metadata.internal.get(ACL).and_then(|text| Acl::parse(text));
     acl.is_some_and(|acl| acl.is_public())
 }
 
@@ -108,7 +108,7 @@ pub fn honors_acls(bucket: &BucketInfo, settings: &Settings) -> bool {
 /// The keys to which an object gives access through its ACL or as its owner, each with whether it may change that ACL.
 /// [`EVERYONE`] stands for anonymous users, and for all keys.
 pub fn object_grantees(metadata: &Metadata) -> BTreeMap<AccessKey, bool> {
-    let Some(acl) = metadata.beside.get(ACL).and_then(|text| Acl::parse(text)) else {
+    let Some(acl) = metadata.internal.get(ACL).and_then(|text| Acl::parse(text)) else {
         return BTreeMap::new();
     };
     let mut grantees: BTreeMap<AccessKey, bool> = acl.owner.into_iter().map(|owner| (owner, true)).collect();

@@ -4,7 +4,7 @@
 //! them unless the request excludes them. If the object is encrypted, each annotation is encrypted under a separate
 //! key.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -161,7 +161,7 @@ pub async fn seal(ring: &dyn KeyRing, object: &Metadata, text: Body) -> Result<(
     let wrapping_key = wrapping_key.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
     let (seal, key) = Seal::new(ring, Scheme::Gcm, method, &wrapping_key);
     let metadata = Metadata {
-        beside: seal.to_internal_metadata(),
+        internal: seal.to_internal_metadata(),
         ..Metadata::default()
     };
     Ok((metadata, text.encrypted(Some(&key))))

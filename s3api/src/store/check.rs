@@ -125,7 +125,7 @@ impl BucketCheck<'_> {
             },
             grant: required_grant(action, kind),
             subject: match &self.metadata {
-                Some(metadata) => Subject::Object(metadata.beside.get(ACL).map(String::as_str)),
+                Some(metadata) => Subject::Object(metadata.internal.get(ACL).map(String::as_str)),
                 None => Subject::None,
             },
         });

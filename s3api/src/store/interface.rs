@@ -157,7 +157,7 @@ pub trait ObjectStore: ItemStore + KeyRing + 'static {
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError>;
 
-    /// Changes a version's internal metadata ([`Metadata::beside`]), such as its tags or ACL. Its content, ETag and
+    /// Changes a version's internal metadata ([`Metadata::internal`]), such as its tags or ACL. Its content, ETag and
     /// modification time do not change.
     async fn change_internal_metadata(
         &self,

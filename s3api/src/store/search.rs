@@ -1,6 +1,6 @@
 //! Searches: scans of objects with a [filter](crate::query).
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use super::scan::ListedObject;
 use crate::object::{Metadata, Timestamp};
@@ -71,7 +71,7 @@ impl Attributes for FoundObject {
         let value = match user_metadata_name(name) {
             Some(name) => self.metadata.user.get(name),
             None if name == "content-type" => self.metadata.content_type.as_ref(),
-            None => self.metadata.beside.get(name),
+            None => self.metadata.internal.get(name),
         };
         value.map(String::as_str)
     }

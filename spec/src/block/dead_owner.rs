@@ -28,7 +28,7 @@ impl DeadOwner {
         let (_, id) = address.uploaded_object()?;
         let has_proof = |row: &Address| proofs.iter().any(|proof| proves(proof, row, VersionId(id.0), until));
         let rows = upload.written_rows::<R>(address);
-        let is_dead = match R::lacks(Flaw::OneProofCoversUpload) {
+        let is_dead = match R::has_flaw(Flaw::OneProofCoversUpload) {
             true => rows.iter().any(has_proof),
             false => rows.iter().all(has_proof),
         };

@@ -30,14 +30,14 @@ impl GracePeriods {
     /// Whether an object that a [local read](crate::local) with this staleness found is certain to still have its
     /// blocks. The shorter period applies, because any node may be low on space.
     pub fn covers_staleness<R: Rules>(self, staleness_ms: u64) -> bool {
-        staleness_ms < self.period_ms(!R::lacks(Flaw::StaleReadIgnoresShortGrace))
+        staleness_ms < self.period_ms(!R::has_flaw(Flaw::StaleReadIgnoresShortGrace))
     }
 }
 
 /// Whether a dependent row can be deleted, `dead_ms` after its version was found dead. An annotation need not wait,
 /// because it is read in one step, and its blocks have their own grace period.
 pub fn is_dependent_due<R: Rules>(row: &Row, dead_ms: u64, grace_ms: u64) -> bool {
-    dead_ms >= grace_ms || row.annotation().is_some() || R::lacks(Flaw::DependentRowWithoutGrace)
+    dead_ms >= grace_ms || row.annotation().is_some() || R::has_flaw(Flaw::DependentRowWithoutGrace)
 }
 
 #[cfg(test)]

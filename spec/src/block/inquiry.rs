@@ -107,7 +107,7 @@ pub enum Finding<V> {
     /// The version is current, and this value refers to it.
     Alive(Accepted<V>),
     /// The inquiry is inconclusive: no quorum replied in time, a closed gate blocked it, or the row is a placeholder.
-    Unreached,
+    NoQuorum,
 }
 
 /// An inquiry in flight.
@@ -132,7 +132,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
     /// Creates an inquiry about `version` in the row `owner`, whose replicas are `sets`. The version must never be
     /// proposed under a stamp later than `until`.
     pub fn new(sets: ReplicaSets, owner: Address, version: VersionId, until: u64) -> Self {
-        let phase = Phase::Reading(Read::new(sets.clone(), Fetch::Head));
+        let phase = Phase::Reading(Read::new(sets.clone(), Fetch::Metadata));
         Inquiry {
             subject: InquirySubject { owner, version, until },
             sets,
@@ -162,7 +162,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
             Step::Ask(request) => self.send(request),
             Step::Again { above } => Step::Again { above },
             Step::Done(ReadOutcome::Found(found)) => self.evaluate(found),
-            Step::Done(ReadOutcome::Gated | ReadOutcome::Unreached) => Step::Done(Finding::Unreached),
+            Step::Done(ReadOutcome::Gated | ReadOutcome::NoQuorum) => Step::Done(Finding::NoQuorum),
         }
     }
 
@@ -174,7 +174,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
                 above: above.max(self.last_proposal()),
             },
             Step::Done(SettleOutcome::Settled(value)) => self.evaluate(Some(value)),
-            Step::Done(SettleOutcome::Gated | SettleOutcome::Unreached) => Step::Done(Finding::Unreached),
+            Step::Done(SettleOutcome::Gated | SettleOutcome::NoQuorum) => Step::Done(Finding::NoQuorum),
         }
     }
 
@@ -182,8 +182,8 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
     fn evaluate(&mut self, chosen: Option<Accepted<V>>) -> InquiryStep<V> {
         let live = chosen.as_ref().and_then(|chosen| chosen.content.live());
         // A former owner may still have the lost row, which is of no use without its blocks.
-        if live.is_some_and(V::is_placeholder) && !R::lacks(Flaw::PlaceholderProvesDead) {
-            return Step::Done(Finding::Unreached);
+        if live.is_some_and(V::is_placeholder) && !R::has_flaw(Flaw::PlaceholderProvesDead) {
+            return Step::Done(Finding::NoQuorum);
         }
         let is_past_deadline = chosen
             .as_ref()
@@ -194,7 +194,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         });
         match current {
             Some(current) => Step::Done(Finding::Alive(current)),
-            None if is_past_deadline || R::lacks(Flaw::DroppedWithoutFence) => {
+            None if is_past_deadline || R::has_flaw(Flaw::DroppedWithoutFence) => {
                 Step::Done(Finding::Dead(Dead(self.subject.clone())))
             }
             None => {
@@ -235,8 +235,8 @@ impl<V: RefersToBlocks, R: Rules> Attempt<V> for Inquiry<V, R> {
         self.forward(Input::Reply(round, from, reply))
     }
 
-    fn on_patience(&mut self) -> InquiryStep<V> {
-        self.forward(Input::Patience)
+    fn on_straggler_timeout(&mut self) -> InquiryStep<V> {
+        self.forward(Input::StragglerTimeout)
     }
 
     fn on_view(&mut self, sets: ReplicaSets) -> InquiryStep<V> {
@@ -245,6 +245,6 @@ impl<V: RefersToBlocks, R: Rules> Attempt<V> for Inquiry<V, R> {
     }
 
     fn on_deadline(&self) -> Finding<V> {
-        Finding::Unreached
+        Finding::NoQuorum
     }
 }

@@ -20,7 +20,7 @@ pub enum RelayStep {
 /// The view is checked last. During the fetch, a new owner may pull this replica's references; a reference that was
 /// stored afterwards under the older view would count towards a majority although no new owner receives it.
 pub fn relay_steps<R: Rules>() -> [RelayStep; 2] {
-    if R::lacks(Flaw::ViewCheckedBeforeFetch) {
+    if R::has_flaw(Flaw::ViewCheckedBeforeFetch) {
         [RelayStep::CheckView, RelayStep::Fetch]
     } else {
         [RelayStep::Fetch, RelayStep::CheckView]

@@ -96,7 +96,7 @@ pub enum UploadVerdict {
 pub fn upload_verdict<R: Rules>(upload: &Upload) -> UploadVerdict {
     match upload.state {
         UploadState::Open | UploadState::Completing(_) => UploadVerdict::Kept,
-        UploadState::Aborted if R::lacks(Flaw::UploadDecidesAlone) => UploadVerdict::UpToObject(0),
+        UploadState::Aborted if R::has_flaw(Flaw::UploadDecidesAlone) => UploadVerdict::UpToObject(0),
         UploadState::Completed(_) | UploadState::Aborted => UploadVerdict::UpToObject(upload.until),
     }
 }

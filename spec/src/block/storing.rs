@@ -53,7 +53,7 @@ pub enum StoreStep {
     /// Read the stored data, verify its hash, and pass the result to [`Storing::on_data_checked`].
     Look,
     /// Send this reply to the coordinator.
-    Answer(StoreReply),
+    Reply(StoreReply),
 }
 
 /// A replica's state machine for one request to store a block. The block's lock is held from the first step to the
@@ -69,7 +69,7 @@ impl<R: Rules> Storing<R> {
     /// Creates the machine for a newly received request.
     pub fn new(payload: StorePayload) -> Self {
         let next = match payload {
-            StorePayload::Data if R::lacks(Flaw::DataBeforeReference) => StoreStep::Fill,
+            StorePayload::Data if R::has_flaw(Flaw::DataBeforeReference) => StoreStep::Fill,
             StorePayload::Data | StorePayload::Nothing => StoreStep::Refer,
         };
         Storing {
@@ -90,12 +90,12 @@ impl<R: Rules> Storing<R> {
         let next = match (self.next, self.payload) {
             (StoreStep::Refer, StorePayload::Data) if first == StoreStep::Refer => StoreStep::Fill,
             (StoreStep::Fill, _) if first == StoreStep::Fill => StoreStep::Refer,
-            (StoreStep::Refer, StorePayload::Nothing) if R::lacks(Flaw::ReferenceWithoutData) => {
-                StoreStep::Answer(StoreReply::Both)
+            (StoreStep::Refer, StorePayload::Nothing) if R::has_flaw(Flaw::ReferenceWithoutData) => {
+                StoreStep::Reply(StoreReply::Both)
             }
             (StoreStep::Refer, StorePayload::Nothing) => StoreStep::Look,
-            (StoreStep::Refer | StoreStep::Fill, _) => StoreStep::Answer(StoreReply::Both),
-            (StoreStep::Look | StoreStep::Answer(_), _) => self.next,
+            (StoreStep::Refer | StoreStep::Fill, _) => StoreStep::Reply(StoreReply::Both),
+            (StoreStep::Look | StoreStep::Reply(_), _) => self.next,
         };
         Storing { next, ..self }
     }
@@ -107,7 +107,7 @@ impl<R: Rules> Storing<R> {
             Data::Absent => StoreReply::NeedData,
         };
         Storing {
-            next: StoreStep::Answer(reply),
+            next: StoreStep::Reply(reply),
             ..self
         }
     }
@@ -121,7 +121,7 @@ pub enum StoreEvent {
     /// The stored data was checked, with this result.
     Looked(Data),
     /// This reply was sent.
-    Answered(StoreReply),
+    Replied(StoreReply),
 }
 
 impl<R: Rules> Machine<StoreEvent> for Storing<R> {
@@ -131,7 +131,7 @@ impl<R: Rules> Machine<StoreEvent> for Storing<R> {
         *self = match event {
             StoreEvent::Done(_) => self.on_done(),
             StoreEvent::Looked(data) => self.on_data_checked(data),
-            StoreEvent::Answered(_) => return self.next,
+            StoreEvent::Replied(_) => return self.next,
         };
         self.next
     }
@@ -166,7 +166,7 @@ pub struct Placing<R> {
 impl<R: Rules> Placing<R> {
     /// Creates the machine for a block that is sent to all members of `sets`.
     pub fn new(block: Block, sets: ReplicaSets) -> Self {
-        let sets = if R::lacks(Flaw::BlockNewestSetOnly) {
+        let sets = if R::has_flaw(Flaw::BlockNewestSetOnly) {
             sets.newest_only()
         } else {
             sets
@@ -190,7 +190,7 @@ impl<R: Rules> Placing<R> {
     /// `target` does not count before it has replied itself, because the fetch may fail or never happen.
     pub fn on_relay(&mut self, source: NodeId, target: NodeId) -> bool {
         let has_block = self.replies.get(&source) == Some(&StoreReply::Both);
-        if has_block && R::lacks(Flaw::RelayCountedAsVote) {
+        if has_block && R::has_flaw(Flaw::RelayCountedAsVote) {
             self.on_reply(target, StoreReply::Both);
         }
         has_block
@@ -251,17 +251,17 @@ mod tests {
             storing = match storing.step() {
                 StoreStep::Refer | StoreStep::Fill => storing.on_done(),
                 StoreStep::Look => storing.on_data_checked(data),
-                StoreStep::Answer(_) => return steps,
+                StoreStep::Reply(_) => return steps,
             };
         }
     }
 
     #[test]
     fn replica_writes_the_reference_first_and_replies_last() {
-        let all = [StoreStep::Refer, StoreStep::Fill, StoreStep::Answer(StoreReply::Both)];
+        let all = [StoreStep::Refer, StoreStep::Fill, StoreStep::Reply(StoreReply::Both)];
         assert_eq!(steps(Storing::new(StorePayload::Data), Data::Absent), all);
         let steps_without_payload = |data| steps(Storing::new(StorePayload::Nothing), data);
-        let expected_steps = |reply| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Answer(reply)];
+        let expected_steps = |reply| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Reply(reply)];
         assert_eq!(steps_without_payload(Data::Verified), expected_steps(StoreReply::Both));
         assert_eq!(
             steps_without_payload(Data::Absent),

@@ -57,7 +57,7 @@ impl<R: Rules> Pulling<R> {
             true => Vote::Yes,
             false => Vote::Open,
         };
-        let accepts_one_source = R::lacks(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
+        let accepts_one_source = R::has_flaw(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
         self.sources.verdict(vote) == Verdict::Reached || accepts_one_source
     }
 
@@ -70,7 +70,7 @@ impl<R: Rules> Pulling<R> {
     /// on this node.
     pub fn is_synced(&self, data: impl Fn(&BlockReference) -> Data) -> bool {
         let is_needed =
-            |pulled: &&PulledReference| pulled.data == Data::Verified && !R::lacks(Flaw::BlockSyncedWithoutData);
+            |pulled: &&PulledReference| pulled.data == Data::Verified && !R::has_flaw(Flaw::BlockSyncedWithoutData);
         let mut needed = self.replies.values().flatten().filter(is_needed);
         self.is_complete() && needed.all(|pulled| data(&pulled.reference) == Data::Verified)
     }

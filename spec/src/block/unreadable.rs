@@ -90,7 +90,7 @@ impl UnreadableSince {
     /// seen, the version may have been readable again.
     pub fn on_dead<R: Rules>(&mut self, version: &Version, last_op: Option<OpId>) {
         let has_changed = self.replaced_by(version).is_some_and(|op| last_op != Some(op));
-        if has_changed && !R::lacks(Flaw::ReadableAgainIgnored) {
+        if has_changed && !R::has_flaw(Flaw::ReadableAgainIgnored) {
             self.versions.remove(version);
         }
     }
@@ -98,8 +98,8 @@ impl UnreadableSince {
     /// Since when a block has been unreadable, assuming that the reference of `version` is its last one.
     pub fn block_since_us<R: Rules>(&self, version: &Version, block: BlockName, now_us: u64) -> u64 {
         let version_us = self.since_us(version).unwrap_or(now_us);
-        let others_us = (self.shared.get(&block).copied()).filter(|_| !R::lacks(Flaw::SharedBlockGraceIgnored));
-        let evicted_us = Some(self.evicted_us).filter(|_| !R::lacks(Flaw::EvictedGraceIgnored));
+        let others_us = (self.shared.get(&block).copied()).filter(|_| !R::has_flaw(Flaw::SharedBlockGraceIgnored));
+        let evicted_us = Some(self.evicted_us).filter(|_| !R::has_flaw(Flaw::EvictedGraceIgnored));
         version_us.max(others_us.max(evicted_us).unwrap_or(0)).min(now_us)
     }
 

@@ -119,7 +119,7 @@ pub fn is_relocation(row: &Row) -> bool {
 /// Whether a node may delete unreferenced blocks of a partition. `damaged` is the newest forced layout that may have lost
 /// references there, and `restored` the newest one after which the node has restored them.
 pub fn may_delete_blocks<R: Rules>(damaged: LayoutVersion, restored: LayoutVersion) -> bool {
-    damaged <= restored || R::lacks(Flaw::DeletesBeforeReferencesRestored)
+    damaged <= restored || R::has_flaw(Flaw::DeletesBeforeReferencesRestored)
 }
 
 /// Whether a scan may remove the files that it proves unused. `forced` is the newest forced layout, and `cleaned` the
@@ -129,7 +129,7 @@ pub fn may_delete_blocks<R: Rules>(damaged: LayoutVersion, restored: LayoutVersi
 /// directory by mistake has no rows for its newer blocks. With a force or an adoption, the operator confirms that no
 /// other rows will return.
 pub fn may_remove_files<R: Rules>(forced: LayoutVersion, cleaned: LayoutVersion) -> bool {
-    cleaned < forced || R::lacks(Flaw::ScrubRemovesFiles)
+    cleaned < forced || R::has_flaw(Flaw::ScrubRemovesFiles)
 }
 
 /// The evidence of one usage scan. `C` is a node's count of relocations.
@@ -185,7 +185,7 @@ impl<C: PartialEq> UsageScan<C> {
             };
             sets.verdict(vote) == Verdict::Reached
         };
-        (!self.has_relocation || R::lacks(Flaw::RelocationUnnoticed)) && self.partitions.iter().all(has_quorum)
+        (!self.has_relocation || R::has_flaw(Flaw::RelocationUnnoticed)) && self.partitions.iter().all(has_quorum)
     }
 
     /// Whether no row uses a block that had a file, but no reference, before the scan and still has no reference.
@@ -195,11 +195,11 @@ impl<C: PartialEq> UsageScan<C> {
             members.all(|node| self.is_covered::<R>(scanned, node))
         };
         self.covers_quorums::<R>()
-            && (self.partitions.iter().all(has_all) || R::lacks(Flaw::QuorumProvesUnused))
-            && (!self.has_unreadable_row || R::lacks(Flaw::UnreadableRowUsesNoBlock))
+            && (self.partitions.iter().all(has_all) || R::has_flaw(Flaw::QuorumProvesUnused))
+            && (!self.has_unreadable_row || R::has_flaw(Flaw::UnreadableRowUsesNoBlock))
     }
 
     fn is_covered<R: Rules>(&self, scanned: &BTreeSet<NodeId>, node: NodeId) -> bool {
-        scanned.contains(&node) && (self.confirmed.contains(&node) || R::lacks(Flaw::RelocationUnnoticed))
+        scanned.contains(&node) && (self.confirmed.contains(&node) || R::has_flaw(Flaw::RelocationUnnoticed))
     }
 }

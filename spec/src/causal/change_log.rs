@@ -68,14 +68,14 @@ impl<K: Ord + Clone> ChangeLog<K> {
     pub fn rotate<R: Rules>(&mut self) {
         let previous = mem::replace(&mut self.newer, Generation::after(&self.received));
         let dropped = mem::replace(&mut self.older, previous);
-        if R::lacks(Flaw::DroppedChangesNotInBase) {
+        if R::has_flaw(Flaw::DroppedChangesNotInBase) {
             self.older.base = dropped.base;
         }
     }
 
     /// Returns a superset of the items that outdate the marker, or `None` if the marker is older than the log.
     pub fn keys_since<R: Rules>(&self, marker: &Marker) -> Option<BTreeSet<&K>> {
-        if !marker.covers(&self.older.base) && !R::lacks(Flaw::ChangeLogAssumedComplete) {
+        if !marker.covers(&self.older.base) && !R::has_flaw(Flaw::ChangeLogAssumedComplete) {
             return None;
         }
         let mut changed = BTreeSet::new();

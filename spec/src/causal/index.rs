@@ -72,19 +72,19 @@ impl<K: Ord + Clone, R: Rules> IndexScan<K, R> {
     }
 
     fn merge(&self) -> Option<IndexPage<K>> {
-        let is_quorum_reduced = R::lacks(Flaw::UsageBelowQuorum);
+        let is_quorum_reduced = R::has_flaw(Flaw::UsageBelowQuorum);
         if !self.round.has_quorum(is_quorum_reduced, &|_| true) {
             return None;
         }
         let reports = self.round.responses.values();
         let bounds = reports.clone().filter_map(|report| report.bound.as_ref());
-        let bound = bounds.min().filter(|_| !R::lacks(Flaw::MergeBeyondBound));
+        let bound = bounds.min().filter(|_| !R::has_flaw(Flaw::MergeBeyondBound));
         let keys: BTreeSet<&K> = reports.clone().flat_map(|report| report.totals.keys()).collect();
         let mut counts = BTreeMap::new();
         for key in keys.into_iter().filter(|key| bound.is_none_or(|bound| *key < bound)) {
             let totals = |report: &IndexReport<K>| report.totals.get(key).copied().unwrap_or_default();
             let is_equal =
-                |a: Totals, b: Totals| a == b || (R::lacks(Flaw::UsageComparesTotals) && a.counts == b.counts);
+                |a: Totals, b: Totals| a == b || (R::has_flaw(Flaw::UsageComparesTotals) && a.counts == b.counts);
             let is_agreed = |candidate: &Totals| {
                 (self.round).has_quorum(is_quorum_reduced, &|report| is_equal(totals(report), *candidate))
             };
@@ -153,7 +153,7 @@ impl<R: Rules> EmptinessCheck<R> {
 
     fn decide(&self) -> Step<(), Option<Emptiness>> {
         let is_final = self.round.has_quorum(false, &|_| true) && !self.round.awaits_stragglers();
-        match (self.round).verdict(R::lacks(Flaw::ListingFromOne), &|has_live_value| !has_live_value) {
+        match (self.round).verdict(R::has_flaw(Flaw::ListingFromOne), &|has_live_value| !has_live_value) {
             Verdict::Reached => Step::Done(Some(Emptiness::Empty)),
             Verdict::Pending if !is_final => Step::Wait,
             Verdict::Pending | Verdict::Impossible => Step::Done(Some(Emptiness::Live)),

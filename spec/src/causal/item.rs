@@ -187,7 +187,7 @@ impl<B> Siblings<B> {
     /// The token with which a write replaces exactly these values.
     pub fn token<R: Rules>(&self) -> Token {
         let mut dots: Vec<Dot> = self.0.iter().map(|value| value.dot).collect();
-        if R::lacks(Flaw::TokenCoversEarlierDots) {
+        if R::has_flaw(Flaw::TokenCoversEarlierDots) {
             for Value { dot, .. } in &self.0 {
                 dots.extend((1..dot.number).map(|number| Dot { number, ..*dot }));
             }

@@ -87,7 +87,7 @@ fn length_of(entry: &Entry) -> usize {
 ///
 /// A replica that receives a write again must repeat its rejection.
 pub fn is_rejected_by_all<R: Rules>(round: u32, sets: &ReplicaSets, rejections: usize) -> bool {
-    let tolerated = usize::from(R::lacks(Flaw::CancelledWithoutAllRejections));
+    let tolerated = usize::from(R::has_flaw(Flaw::CancelledWithoutAllRejections));
     round == 1 && rejections + tolerated >= sets.members().len()
 }
 
@@ -121,7 +121,7 @@ impl Token {
     pub fn with_equal_values<B: AsRef<[u8]>, R: Rules>(&self, values: &[Value<B>], content: Option<&[u8]>) -> Token {
         let is_equal = |value: &&Value<B>| {
             (value.is_complete() && value.bytes.as_ref().map(B::as_ref) == content)
-                || R::lacks(Flaw::UnequalValueReplaced)
+                || R::has_flaw(Flaw::UnequalValueReplaced)
         };
         let equal_dots = values.iter().filter(is_equal).map(|value| value.dot);
         let dots: BTreeSet<Dot> = self.dots().iter().copied().chain(equal_dots).collect();

@@ -59,14 +59,14 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
             }
             return;
         }
-        let is_lost = !R::lacks(Flaw::LostValueTakenForReplaced) && self.lost.remove(&dot);
+        let is_lost = !R::has_flaw(Flaw::LostValueTakenForReplaced) && self.lost.remove(&dot);
         if !self.has_received(dot) {
             self.received.insert(dot);
-        } else if !is_lost && !R::lacks(Flaw::DotAppliedTwice) {
+        } else if !is_lost && !R::has_flaw(Flaw::DotAppliedTwice) {
             return;
         }
         // The dot stays in `early`: a sync may hold a copy of the vector from before its arrival.
-        let is_early = match R::lacks(Flaw::EarlyDotDroppedOnArrival) {
+        let is_early = match R::has_flaw(Flaw::EarlyDotDroppedOnArrival) {
             true => self.item.early.remove(&dot),
             false => self.item.early.contains(&dot),
         };
@@ -86,7 +86,7 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
         for dot in dots {
             self.item.entries.remove(dot);
             self.lost.remove(dot);
-            if !self.has_received(*dot) && !R::lacks(Flaw::EarlyDotNotRecorded) {
+            if !self.has_received(*dot) && !R::has_flaw(Flaw::EarlyDotNotRecorded) {
                 self.item.early.insert(*dot);
             }
         }

@@ -73,7 +73,7 @@ impl<B: Clone> Observed<B> {
                 return None;
             }
         }
-        if R::lacks(Flaw::OfferOmitsReplacedDots) {
+        if R::has_flaw(Flaw::OfferOmitsReplacedDots) {
             offer.values.iter_mut().for_each(|value| value.entry.replaces.clear());
         }
         Some(offer)

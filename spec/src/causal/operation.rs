@@ -118,7 +118,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     /// Whether this is a poll for which a quorum is watching the item, so that it cannot miss an acknowledged write.
     pub fn is_watching(&self) -> bool {
         matches!(self.request, Request::Watch(..))
-            && (self.round).has_quorum(R::lacks(Flaw::PollBelowQuorum), &Result::is_ok)
+            && (self.round).has_quorum(R::has_flaw(Flaw::PollBelowQuorum), &Result::is_ok)
     }
 
     fn send(&mut self, request: Request<B>) -> OperationStep<B> {
@@ -147,7 +147,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
                 let dots = dots_of(&values);
                 self.observed.add_declined(offer, &dots);
                 self.round.insert(from, Ok(dots));
-                if !R::lacks(Flaw::ReplacingValueIgnored) {
+                if !R::has_flaw(Flaw::ReplacingValueIgnored) {
                     self.observed.add(values);
                 }
             }
@@ -169,7 +169,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     }
 
     fn decide(&mut self) -> OperationStep<B> {
-        let is_accepted = || (self.round).has_quorum(R::lacks(Flaw::WriteBelowQuorum), &Result::is_ok);
+        let is_accepted = || (self.round).has_quorum(R::has_flaw(Flaw::WriteBelowQuorum), &Result::is_ok);
         match (&self.goal, &self.request) {
             (Goal::Write, _) if is_accepted() => Step::Done(Outcome::Written),
             (Goal::Purge, _) if is_accepted() => Step::Done(Outcome::Purged),
@@ -184,9 +184,9 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     /// Returns the values of a quorum of identical responses, or else the offered values if a quorum has them all.
     fn result(&self) -> Option<Siblings<B>> {
         let is_quorum_reduced = match self.request {
-            Request::Offer(_) => R::lacks(Flaw::WriteBackBelowQuorum),
-            Request::Write(_) | Request::Read(_) | Request::Watch(..) => R::lacks(Flaw::ReadBelowQuorum),
-        } || (R::lacks(Flaw::PurgedWithoutQuorum)
+            Request::Offer(_) => R::has_flaw(Flaw::WriteBackBelowQuorum),
+            Request::Write(_) | Request::Read(_) | Request::Watch(..) => R::has_flaw(Flaw::ReadBelowQuorum),
+        } || (R::has_flaw(Flaw::PurgedWithoutQuorum)
             && matches!(self.goal, Goal::FindTombstones(_)));
         let has_quorum = |matches: &dyn Fn(&Vec<Dot>) -> bool| {
             (self.round).has_quorum(is_quorum_reduced, &|response| response.as_ref().is_ok_and(matches))
@@ -203,7 +203,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
             return None;
         };
         let is_stored = has_quorum(&|dots| (offer.values.iter()).all(|value| dots.binary_search(&value.dot).is_ok()));
-        let is_informed = self.is_informed || R::lacks(Flaw::UninformedOfferEndsRead);
+        let is_informed = self.is_informed || R::has_flaw(Flaw::UninformedOfferEndsRead);
         (is_stored && is_informed).then(|| Siblings::new(offer.values.clone()))
     }
 
@@ -213,7 +213,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
         if !self.round.has_quorum(false, &Result::is_ok) || (!is_offer && self.round.awaits_stragglers()) {
             return Step::Wait;
         }
-        let skips_offer = R::lacks(Flaw::NoWriteBack) || (is_offer && R::lacks(Flaw::ReplacementNotOffered));
+        let skips_offer = R::has_flaw(Flaw::NoWriteBack) || (is_offer && R::has_flaw(Flaw::ReplacementNotOffered));
         match self.observed.offer::<R>() {
             Some(offer) if skips_offer => self.on_read(Siblings::new(offer.values)),
             Some(offer) => {

@@ -78,19 +78,19 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
     }
 
     fn merge(&self) -> Option<Page<K, B>> {
-        if !self.round.has_quorum(R::lacks(Flaw::ListingFromOne), &|_| true) {
+        if !self.round.has_quorum(R::has_flaw(Flaw::ListingFromOne), &|_| true) {
             return None;
         }
         let responses = self.round.responses.values();
         let bounds = responses.clone().filter_map(|scanned| scanned.bound.as_ref());
-        let bound = bounds.min().filter(|_| !R::lacks(Flaw::MergeBeyondBound));
+        let bound = bounds.min().filter(|_| !R::has_flaw(Flaw::MergeBeyondBound));
         let vectors = responses.clone().map(|scanned| scanned.vector.clone());
         let mut page = Page {
             items: BTreeMap::new(),
             suspects: BTreeMap::new(),
             bound: bound.cloned(),
             vector: vectors
-                .reduce(|combined, vector| common_dots(combined, &vector, R::lacks(Flaw::MarkerOfAnyReplica)))?,
+                .reduce(|combined, vector| common_dots(combined, &vector, R::has_flaw(Flaw::MarkerOfAnyReplica)))?,
         };
         let mut cursors: Vec<_> = responses.map(|scanned| scanned.items.iter().peekable()).collect();
         let (mut items, mut reports) = (Vec::new(), Vec::new());
@@ -124,8 +124,10 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
         }
         let dots = |scanned: &Scanned<K, B>| scanned.items.get(key).map_or(Vec::new(), |values| dots_of(values));
         let is_agreed = |candidate: &Vec<Dot>| {
-            R::lacks(Flaw::ListingWithoutRepair)
-                || (self.round).has_quorum(R::lacks(Flaw::ListingFromOne), &|scanned| dots(scanned) == *candidate)
+            R::has_flaw(Flaw::ListingWithoutRepair)
+                || (self.round).has_quorum(R::has_flaw(Flaw::ListingFromOne), &|scanned| {
+                    dots(scanned) == *candidate
+                })
         };
         let mut observed = Observed::default();
         observed.add(reports.iter().copied().flatten().cloned());
@@ -187,7 +189,7 @@ impl Changes {
     /// Records a page.
     pub fn add_page<K, B, R: Rules>(&mut self, page: &Page<K, B>) {
         self.common = Some(match self.common.take() {
-            Some(combined) => common_dots(combined, &page.vector, R::lacks(Flaw::MarkerOfAnyPage)),
+            Some(combined) => common_dots(combined, &page.vector, R::has_flaw(Flaw::MarkerOfAnyPage)),
             None => page.vector.clone(),
         });
     }
@@ -257,7 +259,7 @@ impl<R: Rules> RangeWatch<R> {
 
     /// Whether a quorum is watching the range, so that the poll cannot miss an acknowledged write.
     pub fn is_watching(&self) -> bool {
-        self.round.has_quorum(R::lacks(Flaw::PollBelowQuorum), &|()| true)
+        self.round.has_quorum(R::has_flaw(Flaw::PollBelowQuorum), &|()| true)
     }
 }
 

@@ -85,7 +85,7 @@ impl<K> Replica<K> {
     pub fn commit<B, R: Rules>(&mut self, batch: &Batch<K, B>) {
         self.vector.merge(&batch.received);
         self.generation = batch.generation.unwrap_or(self.generation);
-        if R::lacks(Flaw::VectorPurgedWithItem) && batch.items.iter().any(|(_, change)| change.item.is_empty()) {
+        if R::has_flaw(Flaw::VectorPurgedWithItem) && batch.items.iter().any(|(_, change)| change.item.is_empty()) {
             self.vector = VersionVector::default();
         }
     }
@@ -111,7 +111,7 @@ impl<K: Ord + Clone> Replica<K> {
             Request::Write(value) => (slice::from_ref(value), &[][..]),
             Request::Offer(offer) | Request::Watch(_, offer) => (&offer.values[..], &offer.gone[..]),
         };
-        if gate.is_closed() && values.iter().any(Value::is_live) && !R::lacks(Flaw::GateUnchecked) {
+        if gate.is_closed() && values.iter().any(Value::is_live) && !R::has_flaw(Flaw::GateUnchecked) {
             return reject(Rejection::Gated);
         }
         if !values.iter().all(Value::is_complete) {

@@ -48,10 +48,10 @@ impl Rescue {
             // The reporter may be the only node that has the value's entry.
             let needed = self.remaining.iter().chain([reporter]).copied();
             let silent: BTreeSet<NodeId> = needed.filter(|node| !replies.contains_key(node)).collect();
-            if !silent.is_empty() && !R::lacks(Flaw::IntactValueNotAwaited) {
+            if !silent.is_empty() && !R::has_flaw(Flaw::IntactValueNotAwaited) {
                 return Err(silent);
             }
-            if !R::lacks(Flaw::LostValueLeftOut) {
+            if !R::has_flaw(Flaw::LostValueLeftOut) {
                 values.extend(reported().find(|value| value.dot == *dot).map(|value| (*dot, value)));
             }
         }
@@ -79,8 +79,9 @@ pub fn rebuilt_values<B: Clone, R: Rules>(
     mut replies: BTreeMap<NodeId, Vec<Value<B>>>,
 ) -> Option<Vec<Value<B>>> {
     let lost: LostValues = lost.into_iter().map(|dot| (dot, me)).collect();
-    let needs_entry =
-        |dot: &Dot| replies.values().flatten().all(|value| value.dot != *dot) && !R::lacks(Flaw::UnknownValueLeftOut);
+    let needs_entry = |dot: &Dot| {
+        replies.values().flatten().all(|value| value.dot != *dot) && !R::has_flaw(Flaw::UnknownValueLeftOut)
+    };
     let placeholder = |dot| Value {
         dot,
         entry: Entry {

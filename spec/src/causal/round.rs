@@ -71,7 +71,7 @@ impl<T> Round<T> {
     /// copied the data, so its response must not count once the older layouts are retired.
     pub(super) fn resend<Q, O, R: Rules>(&mut self, sets: ReplicaSets, request: Q) -> Step<Q, O> {
         self.sets = sets;
-        if !R::lacks(Flaw::AnswersKeptAcrossViews) {
+        if !R::has_flaw(Flaw::AnswersKeptAcrossViews) {
             self.responses.clear();
         }
         self.advance(request)

@@ -107,14 +107,14 @@ impl<K: Ord + Clone + Default, B: Clone> SourcePage<K, B> {
     ) -> Self {
         // An item that is in `local_rows` but not in the page counts as purged on the source.
         local_rows.retain(|key, rows| {
-            let is_identical = is_omitted(key) && !R::lacks(Flaw::OmittedItemTakenForDeleted);
+            let is_identical = is_omitted(key) && !R::has_flaw(Flaw::OmittedItemTakenForDeleted);
             !is_identical && self.rows.get(key).is_none_or(|row| row.adds_no_content(rows))
         });
         let source_row = |key: &K| Some((key.clone(), self.rows.get(key)?.clone()));
         SourcePage {
             rows: local_rows.keys().filter_map(source_row).collect(),
             // With a bound, the page is not the last one, after which the source's vector would be merged.
-            bound: (!R::lacks(Flaw::PartialPageMergesVector)).then(K::default),
+            bound: (!R::has_flaw(Flaw::PartialPageMergesVector)).then(K::default),
             generation: self.generation,
         }
     }
@@ -165,7 +165,8 @@ impl<K: Ord + Clone> SyncState<K> {
         for source in self.sources.values() {
             if let Source::Importing(_, summary, cursor) = source {
                 let is_imported = cursor.as_ref().is_some_and(|cursor| key < cursor);
-                if (is_imported && !R::lacks(Flaw::SourceVectorAppliesLate)) || R::lacks(Flaw::SourceVectorAppliesEarly)
+                if (is_imported && !R::has_flaw(Flaw::SourceVectorAppliesLate))
+                    || R::has_flaw(Flaw::SourceVectorAppliesEarly)
                 {
                     vectors.push(&summary.vector);
                 }
@@ -192,7 +193,7 @@ impl<K: Ord + Clone> SyncState<K> {
             Some(Source::Finished) => Vote::Yes,
             Some(Source::Starting(_) | Source::Importing(..)) | None => Vote::Open,
         };
-        let quorum_reduction = usize::from(R::lacks(Flaw::SyncFromOne));
+        let quorum_reduction = usize::from(R::has_flaw(Flaw::SyncFromOne));
         if self.sets.verdict_short_of(quorum_reduction, vote) != Verdict::Reached {
             return SyncStep::Wait;
         }
@@ -210,13 +211,13 @@ impl<B: Clone> ItemRows<B> {
         let (values, incomplete): (Vec<_>, Vec<_>) = self.to_values().into_iter().partition(Value::is_complete);
         let mut lost = self.lost();
         lost.extend(incomplete.iter().map(|value| value.dot));
-        if R::lacks(Flaw::LostValueNotReported) {
+        if R::has_flaw(Flaw::LostValueNotReported) {
             lost.clear();
         }
         let early = self.item.early.iter().copied();
         SourceRow {
             values,
-            early: early.filter(|_| !R::lacks(Flaw::EarlyDotsNotExported)).collect(),
+            early: early.filter(|_| !R::has_flaw(Flaw::EarlyDotsNotExported)).collect(),
             lost,
         }
     }
@@ -274,7 +275,7 @@ impl<K: Ord + Clone> Replica<K> {
         };
         // If the source has pruned early dots since its summary, such a dot could be in neither the summary nor the
         // page.
-        if page.generation != summary.generation && !R::lacks(Flaw::SyncIgnoresGeneration) {
+        if page.generation != summary.generation && !R::has_flaw(Flaw::SyncIgnoresGeneration) {
             return (self.sync.request(from, None), batch);
         }
         for dot in page.rows.values().flat_map(|row| &row.lost) {
@@ -299,7 +300,7 @@ impl<K: Ord + Clone> Replica<K> {
         if page.bound.is_some() {
             return (self.sync.request(from, Some((summary, page.bound.clone()))), batch);
         }
-        if !R::lacks(Flaw::SourceVectorNotMerged) {
+        if !R::has_flaw(Flaw::SourceVectorNotMerged) {
             batch.received.merge(&summary.vector);
         }
         (self.sync.finish::<R>(from), batch)

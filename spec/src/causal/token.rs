@@ -83,7 +83,7 @@ impl Token {
             }
             common += 1;
         }
-        common < self.dots.len() && self.has_live_value && !R::lacks(Flaw::PollIgnoresPurgedValue)
+        common < self.dots.len() && self.has_live_value && !R::has_flaw(Flaw::PollIgnoresPurgedValue)
     }
 
     /// Returns the text for the client.

@@ -33,7 +33,7 @@ impl DotIssuer {
     /// Returns a dot that was never issued before.
     pub fn issue<R: Rules>(&mut self) -> Dot {
         let dot = self.next;
-        self.next.number += u64::from(!R::lacks(Flaw::DotReused));
+        self.next.number += u64::from(!R::has_flaw(Flaw::DotReused));
         dot
     }
 }

@@ -173,7 +173,7 @@ impl Dates {
     /// The time with which a replica compares new stamps, to reject those that are too far ahead. `greatest_us` is the
     /// greatest stamp that the replica has stored. Only flawed rules use it, because it may come from a wrong clock.
     pub fn admission<R: Rules>(&self, greatest_us: u64) -> u64 {
-        match R::lacks(Flaw::DueByOwnClock) {
+        match R::has_flaw(Flaw::DueByOwnClock) {
             true => self.admission_us.max(greatest_us),
             false => self.admission_us,
         }
@@ -183,7 +183,7 @@ impl Dates {
 /// How much later than usual the deadline of a write must be if its row rejects stamps up to `row_us`. Ballots never
 /// decrease, so a row with a ballot from the future could otherwise not be written until that time.
 pub fn deadline_extension_us<R: Rules>(clock_us: u64, row_us: u64) -> u64 {
-    match R::lacks(Flaw::StampsFromOwnClock) {
+    match R::has_flaw(Flaw::StampsFromOwnClock) {
         true => 0,
         false => row_us.saturating_sub(clock_us),
     }
@@ -264,7 +264,7 @@ impl<P: Copy + Ord> Calendar<P> {
             self.record = Some((record, now.monotonic_us));
             let dates = record.dates(
                 now.wall_us,
-                self.is_record_stale && !R::lacks(Flaw::StaleRecordDatesWrites),
+                self.is_record_stale && !R::has_flaw(Flaw::StaleRecordDatesWrites),
             );
             self.is_record_stale &= dates.trust != Trust::Confirmed;
             return dates;
@@ -276,7 +276,7 @@ impl<P: Copy + Ord> Calendar<P> {
             trust: self.trust,
             ..Dates::exact(now.wall_us)
         };
-        if !R::lacks(Flaw::DueByOwnClock) {
+        if !R::has_flaw(Flaw::DueByOwnClock) {
             dates.due_us = self.due_us.min(now.wall_us);
         }
         if !self.trust.allows_writes() {
@@ -299,7 +299,7 @@ impl<P: Copy + Ord> Calendar<P> {
         let steady_us = now
             .monotonic_us
             .saturating_sub(self.jumped_us.unwrap_or(self.started_us));
-        let is_steady = steady_us >= grace_us || R::lacks(Flaw::JumpEndsGrace);
+        let is_steady = steady_us >= grace_us || R::has_flaw(Flaw::JumpEndsGrace);
         match dates.trust.allows_collection() && !dates.trust.allows_expiry() && is_steady {
             true => dates.creation_us,
             false => dates.due_us,
@@ -311,7 +311,7 @@ impl<P: Copy + Ord> Calendar<P> {
     fn detect_jump<R: Rules>(&mut self, now: Now) {
         let before = core::mem::replace(&mut self.own_origin, now.origin());
         if self.is_jump(before) {
-            if !R::lacks(Flaw::ReadingsOutliveJump) {
+            if !R::has_flaw(Flaw::ReadingsOutliveJump) {
                 self.readings.clear();
             }
             self.jumped_us = Some(now.monotonic_us);
@@ -381,9 +381,9 @@ impl<P: Copy + Ord> Calendar<P> {
         let is_disputed = !ahead.is_empty() || !behind.is_empty();
         let is_retained = self.confirmed.is_some_and(|clock| !self.is_jump(clock))
             || (!is_disputed && offsets.len() >= MIN_WITNESSES)
-            || R::lacks(Flaw::DueByOwnClock)
-            || R::lacks(Flaw::StampsFromOwnClock)
-            || (!ahead.is_empty() && R::lacks(Flaw::DisputedClockWrites));
+            || R::has_flaw(Flaw::DueByOwnClock)
+            || R::has_flaw(Flaw::StampsFromOwnClock)
+            || (!ahead.is_empty() && R::has_flaw(Flaw::DisputedClockWrites));
         match (is_retained, is_disputed) {
             (true, _) => Trust::Retained,
             (false, true) => Trust::Disputed,

@@ -48,8 +48,8 @@ impl Record {
         let expected_us = self.expected_us.saturating_add(elapsed_us);
         let (jump_us, is_forward) = (wall_us.abs_diff(expected_us), wall_us > expected_us);
         let is_unguarded = match is_forward {
-            true => R::lacks(Flaw::ForwardJumpAccepted),
-            false => R::lacks(Flaw::BackwardJumpAccepted),
+            true => R::has_flaw(Flaw::ForwardJumpAccepted),
+            false => R::has_flaw(Flaw::BackwardJumpAccepted),
         };
         if jump_us <= JUMP_MAX_US || is_unguarded {
             return Record::at(wall_us);

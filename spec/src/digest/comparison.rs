@@ -40,7 +40,7 @@ pub struct Summary {
     /// The hash tree over the replica's contents.
     pub tree: Tree,
     /// For a partition of rows, the [purge watermark](crate::tombstone) at the time of the report.
-    pub floor: Stamp,
+    pub watermark: Stamp,
 }
 
 /// The participants in a comparison.
@@ -144,8 +144,10 @@ mod tests {
     }
 
     fn summaries(trees: impl IntoIterator<Item = (NodeId, Tree)>) -> BTreeMap<NodeId, Summary> {
-        let floor = Stamp::ZERO;
-        let reported = trees.into_iter().map(|(node, tree)| (node, Summary { tree, floor }));
+        let watermark = Stamp::ZERO;
+        let reported = trees
+            .into_iter()
+            .map(|(node, tree)| (node, Summary { tree, watermark }));
         reported.collect()
     }
 

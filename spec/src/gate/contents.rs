@@ -34,8 +34,8 @@ pub struct Contents {
 impl Contents {
     /// The tables that must all be empty.
     pub fn tables<R: Rules>(self) -> impl Iterator<Item = Table> {
-        let has_versions = self.open_gate.is_versioned() && !R::lacks(Flaw::DeletionSkipsVersions);
-        let has_items = self.has_items && !R::lacks(Flaw::DeletionSkipsItems);
+        let has_versions = self.open_gate.is_versioned() && !R::has_flaw(Flaw::DeletionSkipsVersions);
+        let has_items = self.has_items && !R::has_flaw(Flaw::DeletionSkipsItems);
         let tables = [
             (Table::Objects, true),
             (Table::Versions, has_versions),
@@ -53,7 +53,7 @@ impl Emptiness {
         if results.contains(&Some(Emptiness::Live)) {
             return Some(Emptiness::Live);
         }
-        (!results.contains(&None) || R::lacks(Flaw::UncheckedPartitionEmpty)).then_some(Emptiness::Empty)
+        (!results.contains(&None) || R::has_flaw(Flaw::UncheckedPartitionEmpty)).then_some(Emptiness::Empty)
     }
 }
 
@@ -61,7 +61,7 @@ impl Emptiness {
 pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
     match state {
         BucketState::Active => true,
-        BucketState::Deleting { .. } => R::lacks(Flaw::BucketChangedDuringDeletion),
+        BucketState::Deleting { .. } => R::has_flaw(Flaw::BucketChangedDuringDeletion),
         BucketState::Deleted => false,
     }
 }
@@ -71,7 +71,7 @@ pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
 /// quorum, because the row is never served again.
 pub fn discard_request<V, R: Rules>(state: &BucketState, ballot: impl FnOnce() -> Stamp) -> Option<Request<V>> {
     let is_claimed = matches!(state, BucketState::Deleting { .. });
-    let may_discard = contents_are_dead::<R>(state) || is_claimed && R::lacks(Flaw::DiscardsDuringDeletion);
+    let may_discard = contents_are_dead::<R>(state) || is_claimed && R::has_flaw(Flaw::DiscardsDuringDeletion);
     may_discard.then(|| {
         Request::Accept(Accepted {
             ballot: ballot(),

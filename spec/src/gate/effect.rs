@@ -20,7 +20,7 @@ impl Gate {
     /// The effect on a read whose replies reported this gate.
     pub fn effect_on_read<R: Rules>(self) -> ReadEffect {
         ReadEffect {
-            checks_bucket: self.is_closed() && !R::lacks(Flaw::ClosedGateReadTrusted),
+            checks_bucket: self.is_closed() && !R::has_flaw(Flaw::ClosedGateReadTrusted),
             needs_versioning: self.invalidates_unversioned_read::<R>(),
         }
     }
@@ -35,7 +35,7 @@ impl<V> ConditionalOutcome<V> {
         let rejects_promises = gate == Gate::Closed || (is_object && gate.is_versioned());
         // A condition can fail on a read, which a closed gate admits. The deletion may have counted a tombstone that
         // only a minority holds, so a majority can still report the older object in a deleted bucket.
-        let may_be_deleted = gate.is_closed() && !R::lacks(Flaw::ClosedGateConditionTrusted);
+        let may_be_deleted = gate.is_closed() && !R::has_flaw(Flaw::ClosedGateConditionTrusted);
         match self {
             ConditionalOutcome::Written(_) if is_object && gate.invalidates_unversioned_swap::<R>() => {
                 ConditionalOutcome::Unknown
@@ -45,12 +45,12 @@ impl<V> ConditionalOutcome<V> {
             {
                 ConditionalOutcome::Gated
             }
-            ConditionalOutcome::Unreached if rejects_promises => ConditionalOutcome::Gated,
+            ConditionalOutcome::NoQuorum if rejects_promises => ConditionalOutcome::Gated,
             ConditionalOutcome::Written(_)
             | ConditionalOutcome::Refused(_)
             | ConditionalOutcome::Gated
             | ConditionalOutcome::Unknown
-            | ConditionalOutcome::Unreached => self,
+            | ConditionalOutcome::NoQuorum => self,
         }
     }
 }

@@ -73,12 +73,12 @@ impl Gate {
         let is_live = |new: &Accepted<V>| new.content.live().is_some();
         match request {
             Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
-                self.is_closed() && is_live(new) && !R::lacks(Flaw::GateUnchecked)
+                self.is_closed() && is_live(new) && !R::has_flaw(Flaw::GateUnchecked)
             }
             // A versioned gate rejects these promises in `refuses_unversioned`, because a versioned key needs ballots
             // to discard its failed attempts.
             Request::Prepare { purpose, .. } => {
-                self == Gate::Closed && *purpose == Purpose::Propose && !R::lacks(Flaw::ClosedGatePromises)
+                self == Gate::Closed && *purpose == Purpose::Propose && !R::has_flaw(Flaw::ClosedGatePromises)
             }
             Request::Read(_) => false,
         }
@@ -114,44 +114,44 @@ impl Gate {
             Request::Prepare { purpose, .. } => *purpose == Purpose::Propose,
             Request::Read(_) | Request::WriteBack(_) | Request::Accept(_) => false,
         };
-        is_new && self.is_versioned() && !R::lacks(Flaw::UnversionedWriteAdmitted)
+        is_new && self.is_versioned() && !R::has_flaw(Flaw::UnversionedWriteAdmitted)
     }
 
     /// Whether an unversioned read must be repeated as a versioned one. `self` combines the gates in its replies.
     pub fn invalidates_unversioned_read<R: Rules>(self) -> bool {
-        self.is_versioned() && !R::lacks(Flaw::UnversionedReadTrusted)
+        self.is_versioned() && !R::has_flaw(Flaw::UnversionedReadTrusted)
     }
 
     /// Whether an unversioned conditional write that a quorum accepted must report an unknown outcome. `self` combines
     /// the gates in its replies. A replica cannot distinguish its proposal from a repair, so a versioned write may have
     /// succeeded on the same condition after the promises were made.
     pub fn invalidates_unversioned_swap<R: Rules>(self) -> bool {
-        self.is_versioned() && !R::lacks(Flaw::UnversionedSwapTrusted)
+        self.is_versioned() && !R::has_flaw(Flaw::UnversionedSwapTrusted)
     }
 }
 
 /// Whether every replica, rather than a quorum, must take part in the reconciliation that precedes the first lock of a
 /// null version.
 pub fn null_lock_needs_all_replicas<R: Rules>() -> bool {
-    !R::lacks(Flaw::NullVersionLockedOnQuorum)
+    !R::has_flaw(Flaw::NullVersionLockedOnQuorum)
 }
 
 impl GateState {
     /// Whether a reply from a replica with this gate counts for the listing of the deletion that closed gates under
     /// `ballot`.
     pub fn counts_for<R: Rules>(self, ballot: Stamp) -> bool {
-        (self.gate.is_closed() && self.ballot == ballot) || R::lacks(Flaw::ListBeforeGate)
+        (self.gate.is_closed() && self.ballot == ballot) || R::has_flaw(Flaw::ListBeforeGate)
     }
 
     /// The gate that a replica stores, durably, before it responds to a versioned request that carries `carried`.
     pub fn adopted<R: Rules>(self, carried: GateState) -> Option<GateState> {
-        (carried.ballot > self.ballot && !R::lacks(Flaw::VersionedGateNotAdopted)).then_some(carried)
+        (carried.ballot > self.ballot && !R::has_flaw(Flaw::VersionedGateNotAdopted)).then_some(carried)
     }
 
     /// Whether this gate, after adoption, rejects a versioned request that carries `carried`.
     pub fn refuses_versioned<V, R: Rules>(self, carried: GateState, request: &Request<V>) -> bool {
         let is_stale = self.gate == Gate::Enabled && carried.gate == Gate::Suspended;
-        is_stale && !matches!(request, Request::Read(_)) && !R::lacks(Flaw::SuspendedWriteAdmitted)
+        is_stale && !matches!(request, Request::Read(_)) && !R::has_flaw(Flaw::SuspendedWriteAdmitted)
     }
 }
 
@@ -327,14 +327,14 @@ impl Machine<DeletionInput> for Deletion {
 pub fn contents_are_dead<R: Rules>(state: &BucketState) -> bool {
     match state {
         BucketState::Active => false,
-        BucketState::Deleting { .. } => R::lacks(Flaw::BucketGoneWhenClaimed),
-        BucketState::Deleted => !R::lacks(Flaw::UploadOutlivesBucket),
+        BucketState::Deleting { .. } => R::has_flaw(Flaw::BucketGoneWhenClaimed),
+        BucketState::Deleted => !R::has_flaw(Flaw::UploadOutlivesBucket),
     }
 }
 
 /// Whether the deletion `deletion` may record its decision for a bucket that the deletion `owner` claimed last.
 pub fn may_decide<R: Rules>(owner: OpId, deletion: OpId) -> bool {
-    owner == deletion || R::lacks(Flaw::DeletionNotOwned)
+    owner == deletion || R::has_flaw(Flaw::DeletionNotOwned)
 }
 
 /// The result of writing a gate.

@@ -28,9 +28,10 @@ pub enum OwnerBlock {
 pub fn may_collect<R: Rules>(knowledge: &Knowledge, me: NodeId, partition: Partition, predates_force: bool) -> bool {
     let is_owner = knowledge.newest().is_some_and(|newest| newest.holds(me, partition));
     let has_left = !is_owner && knowledge.entered(me, partition).is_some();
-    let is_retained =
-        predates_force && retains_permanently(knowledge, me, partition) && !R::lacks(Flaw::RetainedReferenceCollected);
-    !has_left && !is_retained || R::lacks(Flaw::DeadVersionReleasesBlock)
+    let is_retained = predates_force
+        && retains_permanently(knowledge, me, partition)
+        && !R::has_flaw(Flaw::RetainedReferenceCollected);
+    !has_left && !is_retained || R::has_flaw(Flaw::DeadVersionReleasesBlock)
 }
 
 /// Whether a handover may drop a reference of a dead version. `stored` are the former owner's pieces of the block.
@@ -44,9 +45,9 @@ pub fn may_release_dead<R: Rules>(stored: Pieces, owners: &[NodeId], evidence: &
     });
     let has_no_reference = |owner: &NodeId| match evidence.get(owner) {
         Some(block) => *block == OwnerBlock::Unreferenced,
-        None => R::lacks(Flaw::SilentOwnerHasNoReference),
+        None => R::has_flaw(Flaw::SilentOwnerHasNoReference),
     };
     may_release::<R>(stored, verified)
         || !owners.is_empty() && owners.iter().all(has_no_reference)
-        || R::lacks(Flaw::DeadVersionReleasesBlock)
+        || R::has_flaw(Flaw::DeadVersionReleasesBlock)
 }

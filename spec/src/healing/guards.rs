@@ -65,7 +65,7 @@ impl<'a, R: Rules> Guards<'a, R> {
 
     /// Fails with `blocker`, if there is one and its guard is enabled.
     fn guard(flaw: Flaw, blocker: Option<Blocker>) -> Result<(), Blocker> {
-        blocker.filter(|_| !R::lacks(flaw)).map_or(Ok(()), Err)
+        blocker.filter(|_| !R::has_flaw(flaw)).map_or(Ok(()), Err)
     }
 
     fn storage_nodes(&self) -> impl Iterator<Item = &'a Member> {
@@ -85,7 +85,7 @@ impl<'a, R: Rules> Guards<'a, R> {
 
     /// The time until a majority of the storage nodes has measured a full period.
     fn remaining_ms(&self, node: NodeId, change: RoleChange) -> u64 {
-        if change == RoleChange::Readmit && R::lacks(Flaw::ReadmissionWithoutPeriod) {
+        if change == RoleChange::Readmit && R::has_flaw(Flaw::ReadmissionWithoutPeriod) {
             return 0;
         }
         let since = last_role_change(&self.evidence.knowledge);
@@ -93,7 +93,7 @@ impl<'a, R: Rules> Guards<'a, R> {
         let current = timers.filter(|timers| timers.since == since);
         let mut elapsed_ms: Vec<u64> = current.map(|timers| timers.of(node)).collect();
         elapsed_ms.sort_unstable();
-        let agreed_ms = match R::lacks(Flaw::HealingWithoutAgreement) {
+        let agreed_ms = match R::has_flaw(Flaw::HealingWithoutAgreement) {
             true => elapsed_ms.last(),
             false => elapsed_ms.iter().rev().nth(self.quorum() - 1),
         };

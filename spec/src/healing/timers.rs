@@ -46,7 +46,7 @@ impl Sample<'_> {
 impl Timers {
     /// The timers with which a node starts, given those that it has persisted.
     pub fn restore<R: Rules>(stored: &Timers) -> Timers {
-        match R::lacks(Flaw::HealingTimersLostOnRestart) {
+        match R::has_flaw(Flaw::HealingTimersLostOnRestart) {
             true => Timers::default(),
             false => stored.clone(),
         }
@@ -64,13 +64,13 @@ impl Timers {
     pub fn advance<R: Rules>(&mut self, knowledge: &Knowledge, sample: Sample<'_>, period_ms: u64) {
         let Some(newest) = knowledge.newest() else { return };
         let since = last_role_change(knowledge);
-        if since != self.since && !R::lacks(Flaw::HealingTwicePerPeriod) {
+        if since != self.since && !R::has_flaw(Flaw::HealingTwicePerPeriod) {
             self.elapsed_ms.clear();
         }
         let has_majority = sample.has_majority(newest);
-        let step_ms = if !has_majority && !R::lacks(Flaw::HealingCountsInMinority) {
+        let step_ms = if !has_majority && !R::has_flaw(Flaw::HealingCountsInMinority) {
             0
-        } else if R::lacks(Flaw::HealingCountsSuspension) {
+        } else if R::has_flaw(Flaw::HealingCountsSuspension) {
             sample.elapsed_ms
         } else {
             sample.elapsed_ms.min(sample.elapsed_max_ms)
@@ -82,7 +82,7 @@ impl Timers {
                 (Some(_), Some(&elapsed_ms)) => elapsed_ms.saturating_add(step_ms).min(period_ms).max(elapsed_ms),
                 // Without a majority, a missing connection may be this node's own fault.
                 (None, Some(&elapsed_ms)) if !is_connected && !has_majority => elapsed_ms,
-                (None, Some(&elapsed_ms)) if R::lacks(Flaw::HealingTimerNotReset) => elapsed_ms,
+                (None, Some(&elapsed_ms)) if R::has_flaw(Flaw::HealingTimerNotReset) => elapsed_ms,
                 (None, _) => return None,
             };
             Some((member.id, elapsed_ms))
@@ -98,6 +98,6 @@ impl Timers {
         let has_advanced =
             |(node, elapsed_ms): (&NodeId, &u64)| elapsed_ms.saturating_sub(stored.of(*node)) >= checkpoint_ms.max(1);
         self.elapsed_ms.iter().any(has_advanced)
-            || stored.elapsed_ms.iter().any(is_reset) && !R::lacks(Flaw::HealingResetNotPersisted)
+            || stored.elapsed_ms.iter().any(is_reset) && !R::has_flaw(Flaw::HealingResetNotPersisted)
     }
 }

@@ -71,7 +71,7 @@ impl<V: Value, R: Rules> Change<V> for Nomination<V, R> {
     fn decide(&self, current: Option<&Accepted<V>>) -> Decision<V> {
         // A read that finds no winner can leave a tombstone, which also counts as empty.
         match current.and_then(|accepted| accepted.content.live()) {
-            Some(_) if !R::lacks(Flaw::ElectionOverwrites) => Decision::Refuse,
+            Some(_) if !R::has_flaw(Flaw::ElectionOverwrites) => Decision::Refuse,
             Some(_) | None => Decision::Write(Content::Value(self.candidate.clone())),
         }
     }
@@ -96,7 +96,7 @@ pub fn election<R: Rules>(newest: &Layout, next: Layout) -> Election<Layout, R> 
 
 /// The acceptors in the election of this layout's successor, which are its storage nodes.
 pub fn electors<R: Rules>(layout: &Layout) -> ReplicaSets {
-    let votes = |role: Role| role.stores() || R::lacks(Flaw::GatewaysElect);
+    let votes = |role: Role| role.stores() || R::has_flaw(Flaw::GatewaysElect);
     let voters = layout.members.iter().filter(|member| votes(member.role));
     ReplicaSets::new(alloc::vec![voters.map(|member| member.id).collect()])
 }

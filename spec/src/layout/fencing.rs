@@ -49,15 +49,16 @@ impl FencingState {
     /// Epoch fencing: decides whether the node can serve a request for the partition that carries the view `requested`.
     pub fn admit<R: Rules>(self, partition: Partition, requested: View) -> Result<Admitted, Refusal> {
         let mut local_view = self.view;
-        if R::lacks(Flaw::ServesOlderLo) {
+        if R::has_flaw(Flaw::ServesOlderLo) {
             local_view.lo = requested.lo;
         }
-        let ignores_view = R::lacks(Flaw::NoViewOnRequests);
-        let is_ahead = (local_view.hi > requested.hi && !R::lacks(Flaw::ServesOlderHi)) || local_view.lo > requested.lo;
+        let ignores_view = R::has_flaw(Flaw::NoViewOnRequests);
+        let is_ahead =
+            (local_view.hi > requested.hi && !R::has_flaw(Flaw::ServesOlderHi)) || local_view.lo > requested.lo;
         if is_ahead && !ignores_view {
             return Err(Refusal::Stale(local_view));
         }
-        let view = if ignores_view || R::lacks(Flaw::ViewNotAdopted) {
+        let view = if ignores_view || R::has_flaw(Flaw::ViewNotAdopted) {
             local_view
         } else {
             local_view.join(requested)

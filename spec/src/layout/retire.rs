@@ -62,30 +62,33 @@ impl Certificate {
         // A synced node has the values that were acknowledged before its sync. Later values are on a majority of this
         // layout, and if that majority is lost, they may survive only on replicas of the older layouts.
         let survivor_level = SurvivorLevel::of(replicas.nodes().len(), layout.replicas(partition).len());
-        if survivor_level != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
+        if survivor_level != SurvivorLevel::Enough && !R::has_flaw(Flaw::ForcedRetiresOnFew) {
             return None;
         }
         let has_shares = |layout: &Layout| layout.has_shares_in(partition);
         // A sync for a later layout obtains the share of that layout, which may be useless in this one.
         let counts_for_lo = |later: LayoutVersion| {
-            !has_shares(layout) && !knowledge.layout(later).is_some_and(has_shares) || R::lacks(Flaw::RetireOnLaterSync)
+            !has_shares(layout) && !knowledge.layout(later).is_some_and(has_shares)
+                || R::has_flaw(Flaw::RetireOnLaterSync)
         };
         let is_synced = |node| synced(node) == lo || synced(node) > lo && counts_for_lo(synced(node));
         // Every majority must be able to decode, so every owner needs its share. If one is lost, only a later layout
         // can replace the older ones.
         let has_share = |node: &NodeId| replicas.nodes().contains(node) && is_synced(*node);
-        if has_shares(layout) && !layout.replicas(partition).iter().all(has_share) && !R::lacks(Flaw::RetireOnMajority)
+        if has_shares(layout)
+            && !layout.replicas(partition).iter().all(has_share)
+            && !R::has_flaw(Flaw::RetireOnMajority)
         {
             return None;
         }
         let is_fully_synced = replicas.nodes().iter().all(|node| is_synced(*node));
-        let counts_itself_alone = R::lacks(Flaw::RetiresAlone) && replicas.nodes().contains(&me) && is_synced(me);
-        let quorum_reduction = usize::from(R::lacks(Flaw::RetiresEarly));
+        let counts_itself_alone = R::has_flaw(Flaw::RetiresAlone) && replicas.nodes().contains(&me) && is_synced(me);
+        let quorum_reduction = usize::from(R::has_flaw(Flaw::RetiresEarly));
         let sets = ReplicaSets::from_iter([replicas]);
         let vote = |node| if is_synced(node) { Vote::Yes } else { Vote::No };
         let is_retirable = sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached;
         let is_retirable =
-            (is_retirable || counts_itself_alone) && (is_fully_synced || !R::lacks(Flaw::RetiresWithAll));
+            (is_retirable || counts_itself_alone) && (is_fully_synced || !R::has_flaw(Flaw::RetiresWithAll));
         is_retirable.then_some(Certificate { partition, lo })
     }
 
@@ -110,9 +113,9 @@ impl Droppable {
     ) -> Option<Self> {
         let view = knowledge.view(partition);
         let newest = knowledge.newest()?;
-        let is_retired = view.lo == view.hi || R::lacks(Flaw::DropsUnretired);
+        let is_retired = view.lo == view.hi || R::has_flaw(Flaw::DropsUnretired);
         let mut replicas = newest.replicas(partition).into_iter();
-        let all_synced = replicas.all(|node| synced(node) >= newest.version) || R::lacks(Flaw::DropsEarly);
+        let all_synced = replicas.all(|node| synced(node) >= newest.version) || R::has_flaw(Flaw::DropsEarly);
         let entered = knowledge.entered(me, partition)?;
         (is_retired && all_synced && !newest.holds(me, partition)).then_some(Droppable { partition, entered })
     }
@@ -143,7 +146,7 @@ pub fn may_enter<R: Rules>(knowledge: &Knowledge, node: NodeId, partition: Parti
     }
     let holds = |layout: &Layout| layout.holds(node, partition);
     let mut active = (lo.0..newest.version.0).filter_map(|version| knowledge.layout(LayoutVersion(version)));
-    holds(newest) || !active.any(holds) || R::lacks(Flaw::ReadmitsAfterGap)
+    holds(newest) || !active.any(holds) || R::has_flaw(Flaw::ReadmitsAfterGap)
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@
 //! such a row under its own ballot, as any coordinator would, and counts only what it has accepted itself. This also
 //! supersedes the promises of crashed coordinators. [`PageSettling`] settles the rows of a page concurrently.
 //!
-//! Purged tombstones ([`crate::tombstone`]) are represented by the sources' purge watermarks, or *floors*, which
-//! accompany every page. The owner raises its own floor before it copies a row or serves a request ([`is_open`]),
+//! Purged tombstones ([`crate::tombstone`]) are represented by the sources' purge watermarks, or *watermarks*, which
+//! accompany every page. The owner raises its own watermark before it copies a row or serves a request ([`is_open`]),
 //! because a delayed message may carry a deleted value.
 //!
 //! [Gates](crate::gate) and [shard fences](crate::shard) reject requests too, so an owner that is not *open* yet, and
-//! so serves no requests, stores them before it raises its floor ([`Sync::entering`]). Without its gate, it would
+//! so serves no requests, stores them before it raises its watermark ([`Sync::entering`]). Without its gate, it would
 //! accept a stale unversioned PUT over a locked version.
 //!
 //! An owner that already holds some of the partition first determines what it can skip ([`Sources::compare`]).
@@ -57,8 +57,8 @@ pub struct Sync<K, V, R> {
     sources: Sources,
     round: u32,
     from: Option<K>,
-    /// The stamp to which this sync has raised the node's floor, or `None` if it has not done so yet.
-    floor: Option<Stamp>,
+    /// The stamp to which this sync has raised the node's watermark, or `None` if it has not done so yet.
+    watermark: Option<Stamp>,
     /// The start and the end of the keys of gates and fences, until the node is open.
     gates: Option<(K, K)>,
     /// Whether a row has been set aside since the first page.
@@ -83,10 +83,10 @@ enum Phase<K, V, R> {
     },
     /// The sync has finished.
     Done,
-    /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `floor` is
+    /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `watermark` is
     /// raised.
-    StoringGates { next: Option<K>, floor: Stamp },
-    /// All gates and fences are stored, and the floor is being raised.
+    StoringGates { next: Option<K>, watermark: Stamp },
+    /// All gates and fences are stored, and the watermark is being raised.
     Opening,
 }
 
@@ -110,7 +110,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<SyncInput<K, V>> for Sync<K, V,
             SyncInput::Copied(blocked) => self.on_copied(blocked),
             SyncInput::Again(stamp) => self.again(stamp),
             SyncInput::Reply(round, from, reply) => self.on_reply(round, from, reply),
-            SyncInput::Patience => self.on_patience(),
+            SyncInput::StragglerTimeout => self.on_straggler_timeout(),
             SyncInput::Gated(row) => self.on_gated(row),
             SyncInput::Rerouted => self.next_row(),
             SyncInput::Unstored(round, from, reply) => self.on_unstored(round, from, reply),
@@ -141,7 +141,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             sources,
             round: 0,
             from: None,
-            floor: None,
+            watermark: None,
             gates: None,
             is_incomplete: false,
             row: None,
@@ -153,7 +153,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     /// Creates a sync for a node that is not open yet. It first pulls and copies the gates and fences, whose keys are
     /// in `gates`, and only then returns [`SyncStep::Raise`]. These are ordinary pulls, which all releases serve.
     pub fn entering(sources: Sources, gates: Range<K>) -> Self {
-        let is_skipped = R::lacks(Flaw::OpensBeforeGates) || R::lacks(Flaw::CopyBeforeSync);
+        let is_skipped = R::has_flaw(Flaw::OpensBeforeGates) || R::has_flaw(Flaw::CopyBeforeSync);
         let mut sync = Sync::new(sources);
         sync.gates = (!is_skipped).then_some((gates.start, gates.end));
         sync.from = sync.first_key();
@@ -183,7 +183,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 
     /// Starts the sync.
     pub fn start(&mut self) -> SyncStep<K, V> {
-        if R::lacks(Flaw::SyncOfNothing) && self.sources.pull_nodes().is_empty() {
+        if R::has_flaw(Flaw::SyncOfNothing) && self.sources.pull_nodes().is_empty() {
             return self.done();
         }
         self.pull()
@@ -192,8 +192,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     /// Restarts the sync with new sources, because the node's view has advanced or a source has rejected it as stale.
     pub fn on_view(&mut self, sources: Sources) -> SyncStep<K, V> {
         self.sources = sources;
-        self.floor = None;
-        if !R::lacks(Flaw::PullsKeptAcrossViews) {
+        self.watermark = None;
+        if !R::has_flaw(Flaw::PullsKeptAcrossViews) {
             self.from = self.first_key();
             return self.start();
         }
@@ -221,7 +221,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.on_page()
     }
 
-    /// Continues after the node has raised its floor as [`SyncStep::Raise`] requested.
+    /// Continues after the node has raised its watermark as [`SyncStep::Raise`] requested.
     pub fn on_raised(&mut self) -> SyncStep<K, V> {
         if !matches!(self.phase, Phase::Opening) {
             return self.evaluate_page();
@@ -234,8 +234,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     /// each with the promised stamp. These rows are settled instead.
     pub fn on_copied(&mut self, blocked: Vec<(K, Stamp)>) -> SyncStep<K, V> {
         // A node that is not open has made no promises, so it cannot have rejected a gate.
-        if let Phase::StoringGates { next, floor } = &self.phase {
-            return self.after_gates(next.clone(), *floor);
+        if let Phase::StoringGates { next, watermark } = &self.phase {
+            return self.after_gates(next.clone(), *watermark);
         }
         let Phase::Copying(page) = &mut self.phase else {
             return SyncStep::Wait;
@@ -275,7 +275,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     fn on_unstored(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> SyncStep<K, V> {
         if let Phase::Settling { settle, .. } = &mut self.phase
             && round == settle.rounds()
-            && !R::lacks(Flaw::UnstoredVoteCounts)
+            && !R::has_flaw(Flaw::UnstoredVoteCounts)
         {
             // The last two sets are the newest layout and this node.
             settle.sets.exclude_from_last(2, from);
@@ -287,23 +287,25 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         let Phase::Settling { .. } = self.phase else {
             return SyncStep::Wait;
         };
-        self.is_incomplete = !R::lacks(Flaw::SetAsideRowSkipped);
+        self.is_incomplete = !R::has_flaw(Flaw::SetAsideRowSkipped);
         self.next_row()
     }
 
     /// Handles the expiry of the straggler timeout.
-    pub fn on_patience(&mut self) -> SyncStep<K, V> {
+    pub fn on_straggler_timeout(&mut self) -> SyncStep<K, V> {
         let Phase::Settling { settle, .. } = &mut self.phase else {
             return SyncStep::Wait;
         };
-        let step = settle.on_patience();
+        let step = settle.on_straggler_timeout();
         self.on_settle(step)
     }
 
     /// Continues after [`SyncStep::Gated`] with the state of the row's bucket.
     pub fn on_gated(&mut self, row: GatedRow) -> SyncStep<K, V> {
         match row {
-            GatedRow::BucketThere if R::lacks(Flaw::GatedRowNotPulledAgain) => SyncStep::Again { above: Stamp::ZERO },
+            GatedRow::BucketThere if R::has_flaw(Flaw::GatedRowNotPulledAgain) => {
+                SyncStep::Again { above: Stamp::ZERO }
+            }
             // The node's own closed gate may be stale, and the newer gate may not have been pulled yet, so the pull
             // starts again.
             GatedRow::BucketThere => {
@@ -327,13 +329,13 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         }
     }
 
-    /// Once a quorum has replied, stores the gates or adopts the highest floor if necessary, and then evaluates the
+    /// Once a quorum has replied, stores the gates or adopts the highest watermark if necessary, and then evaluates the
     /// page.
     fn on_page(&mut self) -> SyncStep<K, V> {
         let Phase::Pulling(pages) = &self.phase else {
             return SyncStep::Wait;
         };
-        let quorum_reduction = if R::lacks(Flaw::SyncFromOne) { usize::MAX } else { 0 };
+        let quorum_reduction = if R::has_flaw(Flaw::SyncFromOne) { usize::MAX } else { 0 };
         let vote = |node| {
             if pages.contains_key(&node) {
                 Vote::Yes
@@ -344,9 +346,9 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         if self.sources.pulled.verdict_short_of(quorum_reduction, vote) != Verdict::Reached {
             return SyncStep::Wait;
         }
-        let floors = pages.values().map(|pulled| pulled.floor);
-        let floor = floors.filter(|_| !R::lacks(Flaw::FloorNotSynced)).max();
-        let floor = floor.unwrap_or(Stamp::ZERO);
+        let watermarks = pages.values().map(|pulled| pulled.watermark);
+        let watermark = watermarks.filter(|_| !R::has_flaw(Flaw::FloorNotSynced)).max();
+        let watermark = watermark.unwrap_or(Stamp::ZERO);
         if let Some((_, end)) = &self.gates {
             let next = common_bound(pages).filter(|bound| bound < end);
             let keys = keys(pages, Some(next.as_ref().unwrap_or(end))).into_iter();
@@ -354,26 +356,26 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
                 .filter_map(|key| newest_gate(pages, &key).map(|gate| (key, gate)))
                 .collect();
             if gates.is_empty() {
-                return self.after_gates(next, floor);
+                return self.after_gates(next, watermark);
             }
-            self.phase = Phase::StoringGates { next, floor };
+            self.phase = Phase::StoringGates { next, watermark };
             return SyncStep::Copy(gates);
         }
-        if self.floor.is_none_or(|raised| raised < floor) {
-            self.floor = Some(floor);
-            return SyncStep::Raise(floor);
+        if self.watermark.is_none_or(|raised| raised < watermark) {
+            self.watermark = Some(watermark);
+            return SyncStep::Raise(watermark);
         }
         self.evaluate_page()
     }
 
     /// Pulls the next page of gates and fences, or opens the node if there is none.
-    fn after_gates(&mut self, next: Option<K>, floor: Stamp) -> SyncStep<K, V> {
+    fn after_gates(&mut self, next: Option<K>, watermark: Stamp) -> SyncStep<K, V> {
         if next.is_some() {
             self.from = next;
             return self.pull();
         }
-        (self.floor, self.phase) = (Some(floor), Phase::Opening);
-        SyncStep::Raise(floor)
+        (self.watermark, self.phase) = (Some(watermark), Phase::Opening);
+        SyncStep::Raise(watermark)
     }
 
     fn evaluate_page(&mut self) -> SyncStep<K, V> {
@@ -386,7 +388,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             match row_state::<K, V, R>(&self.sources.pulled, pages, &key) {
                 RowState::Settled(Some(value)) => copies.push((key, value)),
                 RowState::Settled(None) => {}
-                RowState::Unsettled(_) if R::lacks(Flaw::SyncNeverSettles) => return self.pull(),
+                RowState::Unsettled(_) if R::has_flaw(Flaw::SyncNeverSettles) => return self.pull(),
                 RowState::Unsettled(above) => unsettled.push((key, above)),
             }
         }
@@ -409,7 +411,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             return SyncStep::Again { above };
         }
         match page.bound {
-            Some(bound) if !R::lacks(Flaw::SyncCutShort) => {
+            Some(bound) if !R::has_flaw(Flaw::SyncCutShort) => {
                 self.from = Some(bound);
                 self.pull()
             }
@@ -439,7 +441,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
                     copy
                 }
             },
-            Step::Done(SettleOutcome::Unreached) => SyncStep::Wait,
+            Step::Done(SettleOutcome::NoQuorum) => SyncStep::Wait,
         }
     }
 
@@ -454,7 +456,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 
 /// Whether a node can serve a partition that it entered at the layout `entered`. `synced` is the newest layout for
 /// which it is synced, and `raised` is the entry layout of the latest [tenure](super::Tenure) in which a sync has
-/// raised its floor.
+/// raised its watermark.
 pub fn is_open<R: Rules>(entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool {
-    synced.max(raised) >= entered || R::lacks(Flaw::ServesBeforeFloor)
+    synced.max(raised) >= entered || R::has_flaw(Flaw::ServesBeforeFloor)
 }

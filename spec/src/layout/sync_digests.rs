@@ -26,7 +26,7 @@ use crate::stamp::Stamp;
 /// The work that remains for a sync after it has compared its digests with those of its sources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DigestComparison {
-    floor: Stamp,
+    watermark: Stamp,
     remaining: LeafSet,
     announcement: Announcement,
 }
@@ -36,7 +36,7 @@ impl Sources {
     /// replied.
     pub fn compare<R: Rules>(&self, local: &Tree, summaries: &BTreeMap<NodeId, Summary>) -> Option<DigestComparison> {
         let mut comparison = self.compare_references::<R>(local, summaries)?;
-        if self.is_only_source() && !R::lacks(Flaw::OnlySourceSkipsLeaves) {
+        if self.is_only_source() && !R::has_flaw(Flaw::OnlySourceSkipsLeaves) {
             comparison.remaining = Leaf::all().collect();
         }
         Some(comparison)
@@ -49,15 +49,19 @@ impl Sources {
         local: &Tree,
         summaries: &BTreeMap<NodeId, Summary>,
     ) -> Option<DigestComparison> {
-        let quorum_reduction = if R::lacks(Flaw::ComparedToOne) { usize::MAX } else { 0 };
+        let quorum_reduction = if R::has_flaw(Flaw::ComparedToOne) {
+            usize::MAX
+        } else {
+            0
+        };
         let remaining = differing_leaves(local, summaries, |is_counted| {
             let vote = |node| if is_counted(node) { Vote::Yes } else { Vote::No };
             self.pulled.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
         })?;
-        let floors = summaries.values().map(|summary| summary.floor);
+        let watermarks = summaries.values().map(|summary| summary.watermark);
         Some(DigestComparison {
-            floor: floors
-                .filter(|_| !R::lacks(Flaw::FloorNotSynced))
+            watermark: watermarks
+                .filter(|_| !R::has_flaw(Flaw::FloorNotSynced))
                 .max()
                 .unwrap_or_default(),
             remaining,
@@ -67,10 +71,10 @@ impl Sources {
 }
 
 impl DigestComparison {
-    /// The stamp to which the node must durably raise its [purge watermark](crate::tombstone) (*floor*) before it
+    /// The stamp to which the node must durably raise its [purge watermark](crate::tombstone) (*watermark*) before it
     /// continues.
-    pub fn floor(&self) -> Stamp {
-        self.floor
+    pub fn watermark(&self) -> Stamp {
+        self.watermark
     }
 
     /// The leaves that must be pulled.
@@ -78,8 +82,8 @@ impl DigestComparison {
         &self.remaining
     }
 
-    /// Called after the node has raised its [`floor`](Self::floor). Returns the proof to persist and announce if no
-    /// leaves remain to be pulled.
+    /// Called after the node has raised its [`watermark`](Self::watermark). Returns the proof to persist and announce
+    /// if no leaves remain to be pulled.
     pub fn on_raised(&self) -> Option<Synced> {
         self.remaining.is_empty().then(|| Synced::of(self.announcement))
     }
@@ -99,5 +103,5 @@ pub fn row_digest<V>(accepted: &Accepted<V>) -> [u8; 32] {
 /// Whether a sync must settle the row because it has a promise above its value. Such a row makes its leaf differ from
 /// that of every other node.
 pub fn needs_settling<V: Value, R: Rules>(cell: &Cell<V>) -> bool {
-    cell.has_open_promise() && !R::lacks(Flaw::ComparedWithoutPromises)
+    cell.has_open_promise() && !R::has_flaw(Flaw::ComparedWithoutPromises)
 }

@@ -21,7 +21,7 @@ pub struct Pulled<K, V> {
     /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
     /// The source's [purge watermark](crate::tombstone). The source has purged no tombstone above this stamp.
-    pub floor: Stamp,
+    pub watermark: Stamp,
 }
 
 /// The page of each source that has replied.
@@ -38,13 +38,13 @@ pub(super) enum RowState<V> {
 /// Builds the reply to a pull from at most `limit` rows, skipping those that have neither a value nor a promise.
 pub fn pulled_rows<K: Clone, V: Value>(
     cells: impl IntoIterator<Item = (K, Cell<V>)>,
-    floor: Stamp,
+    watermark: Stamp,
     limit: usize,
 ) -> Pulled<K, V> {
     let mut rows: Vec<(K, Cell<V>)> = cells.into_iter().filter(|(_, cell)| *cell != Cell::default()).collect();
     let bound = rows.get(limit).map(|(key, _)| key.clone());
     rows.truncate(limit);
-    Pulled { rows, bound, floor }
+    Pulled { rows, bound, watermark }
 }
 
 /// The key below which all pages are complete; `None` if they all reach the end of the partition.
@@ -84,11 +84,11 @@ pub(super) fn row_state<K: Ord, V: Value, R: Rules>(sets: &ReplicaSets, pages: &
             .map(|(_, cell)| cell)
             .collect()
     };
-    if newest.as_ref().is_some_and(keeps_stamp) && !R::lacks(Flaw::GateSettled) {
+    if newest.as_ref().is_some_and(keeps_stamp) && !R::has_flaw(Flaw::GateSettled) {
         return RowState::Settled(newest);
     }
     let is_settled = sets.iter().all(|set| agree::<V, R>(&in_set(set.nodes())));
-    if is_settled || R::lacks(Flaw::SyncJoins) {
+    if is_settled || R::has_flaw(Flaw::SyncJoins) {
         return RowState::Settled(newest);
     }
     let above = cells.values().map(|cell| cell.promised.max(cell.ballot())).max();
@@ -107,7 +107,7 @@ fn cell<K: Ord, V: Value>(page: &Pulled<K, V>, key: &K) -> Cell<V> {
 /// Whether all cells hold the same value, with no promise above it.
 fn agree<V: Value, R: Rules>(cells: &Vec<&Cell<V>>) -> bool {
     let value_id = |cell: &Cell<V>| cell.accepted.as_ref().map(|accepted| (accepted.ballot, accepted.op));
-    let is_outbid = |cell: &&Cell<V>| cell.has_open_promise() && !R::lacks(Flaw::SyncIgnoresPromises);
+    let is_outbid = |cell: &&Cell<V>| cell.has_open_promise() && !R::has_flaw(Flaw::SyncIgnoresPromises);
     let are_equal = cells.windows(2).all(|pair| value_id(pair[0]) == value_id(pair[1]));
     are_equal && !cells.iter().any(is_outbid)
 }

@@ -50,10 +50,10 @@ impl Sources {
             Health::Whole if older == 0 => {}
             Health::Whole => sets.truncate(older),
         }
-        if R::lacks(Flaw::SyncSkipsOlder) {
+        if R::has_flaw(Flaw::SyncSkipsOlder) {
             sets.drain(..sets.len().saturating_sub(1));
         }
-        if older == 0 && R::lacks(Flaw::SyncOfNothing) {
+        if older == 0 && R::has_flaw(Flaw::SyncOfNothing) {
             sets.clear();
         }
         let mut settled = knowledge.sets::<R>(partition, view);

@@ -51,7 +51,7 @@ fn pulled_page(rows: Vec<(u8, Cell<Text>)>, bound: Option<u8>) -> Pulled<u8, Tex
     Pulled {
         rows,
         bound,
-        floor: stamp(3),
+        watermark: stamp(3),
     }
 }
 
@@ -114,7 +114,7 @@ fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
     for node in [1, 2, 3] {
         let promise = Reply::Promise {
             accepted: Some(accepted_value.clone()),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
         };
         assert_eq!(sync.on_reply(prepare.round, NodeId(node), promise), SyncStep::Wait);
     }
@@ -123,7 +123,7 @@ fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
         ME,
         Reply::Promise {
             accepted: None,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
         },
     ) else {
         panic!("expected an accept request after a quorum of promises")
@@ -192,7 +192,7 @@ fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
     tree.salt_leaves(&unsettled, NodeId(node));
     Summary {
         tree,
-        floor: stamp(node),
+        watermark: stamp(node),
     }
 }
 
@@ -211,7 +211,7 @@ fn leaves_that_match_a_majority_are_not_pulled() {
     // The rows of a source outside the majority do not matter.
     for others in [&shared_rows[..], &[]] {
         let comparison = compare(&[(1, others), (2, &shared_rows), (3, &shared_rows)]).unwrap();
-        assert_eq!(comparison.floor(), stamp(3));
+        assert_eq!(comparison.watermark(), stamp(3));
         assert_eq!(
             comparison.on_raised().map(|synced| synced.announcement()),
             Some(sources.announcement())
@@ -333,7 +333,7 @@ fn unstored_vote_counts_only_in_the_older_layout() {
         let (mut sync, round) = settling_sync();
         let promise = || Reply::Promise {
             accepted: None,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
         };
         sync.on(SyncInput::Unstored(round - rounds_ago, NodeId(full), promise()));
         (others.iter()).any(|node| matches!(sync.on_reply(round, NodeId(*node), promise()), SyncStep::Ask(..)))

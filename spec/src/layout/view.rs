@@ -196,11 +196,11 @@ impl Knowledge {
     /// The replicas of a partition in every layout of a view. A phase needs a quorum of each set.
     pub fn replica_sets<R: Rules>(&self, partition: Partition, view: View) -> ReplicaSets {
         let mut sets = self.sets::<R>(partition, view);
-        if R::lacks(Flaw::QuorumOfNewest) {
+        if R::has_flaw(Flaw::QuorumOfNewest) {
             sets.drain(..sets.len().saturating_sub(1));
         }
         let sets: ReplicaSets = sets.into_iter().collect();
-        if R::lacks(Flaw::QuorumOfUnion) {
+        if R::has_flaw(Flaw::QuorumOfUnion) {
             ReplicaSets::new(alloc::vec![sets.members()])
         } else {
             sets
@@ -221,7 +221,7 @@ impl Knowledge {
             false => ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))?,
         };
         let may_be_restored = self.forced_after(layout.version).any(Forced::is_adoption);
-        Some(match may_be_restored && !R::lacks(Flaw::AdoptionTrustsMajority) {
+        Some(match may_be_restored && !R::has_flaw(Flaw::AdoptionTrustsMajority) {
             true => set.unanimous(),
             false => set,
         })

@@ -31,7 +31,7 @@ pub struct Omissions(Option<Tombstones>);
 impl Omissions {
     /// Whether a page with this digest may be merged with the earlier pages of the round.
     pub fn admit<R: Rules>(&mut self, omitted: Tombstones) -> bool {
-        *self.0.get_or_insert(omitted) == omitted || R::lacks(Flaw::OmissionsNotCompared)
+        *self.0.get_or_insert(omitted) == omitted || R::has_flaw(Flaw::OmissionsNotCompared)
     }
 }
 

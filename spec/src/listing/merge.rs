@@ -69,7 +69,7 @@ fn next_row<K: Ord, V: Value>(
 /// quorum.
 fn common_bound<K: Ord + Clone, V, R: Rules>(replies: &[(NodeId, Scanned<K, V>)]) -> Option<K> {
     let bounds = replies.iter().filter_map(|(_, scanned)| scanned.bound.clone());
-    if R::lacks(Flaw::MergeBeyondBound) {
+    if R::has_flaw(Flaw::MergeBeyondBound) {
         let reaches_end = replies.iter().any(|(_, scanned)| scanned.bound.is_none());
         return bounds.max().filter(|_| !reaches_end);
     }
@@ -81,7 +81,7 @@ fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<
     if let Some(bound) = bound {
         rows.truncate(rows.partition_point(|(key, _)| key < bound));
     }
-    if R::lacks(Flaw::FilterBeforeMerge) {
+    if R::has_flaw(Flaw::FilterBeforeMerge) {
         rows.retain(|(_, accepted)| accepted.content.live().is_some());
     }
     rows.into_iter().peekable()
@@ -90,7 +90,7 @@ fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<
 /// Whether no quorum holds the newest value, so that the row needs a repair.
 fn is_suspect<V: Value, R: Rules>(sets: &ReplicaSets, holders: &[NodeId], newest: &Accepted<V>) -> bool {
     let is_live = newest.content.live().is_some();
-    if R::lacks(Flaw::ListingWithoutRepair) || (!is_live && R::lacks(Flaw::RepairLiveRowsOnly)) {
+    if R::has_flaw(Flaw::ListingWithoutRepair) || (!is_live && R::has_flaw(Flaw::RepairLiveRowsOnly)) {
         return false;
     }
     let vote = |node| match holders.contains(&node) {

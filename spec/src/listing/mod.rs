@@ -100,7 +100,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
     /// Handles one replica's reply. Any result other than [`ListingStep::Wait`] finishes the listing.
     pub fn on_scanned(&mut self, from: NodeId, scanned: Scanned<K, V>) -> ListingStep<K, V> {
         self.replies.entry(from).or_insert(scanned);
-        let quorum_reduction = usize::from(R::lacks(Flaw::ListingFromOne));
+        let quorum_reduction = usize::from(R::has_flaw(Flaw::ListingFromOne));
         match self.sets.verdict_short_of(quorum_reduction, |node| self.vote(node)) {
             Verdict::Pending => ListingStep::Wait,
             Verdict::Impossible => ListingStep::Overtaken,
@@ -145,7 +145,7 @@ impl<K: Ord + Clone, V: Value> Page<K, V> {
     /// report the row as absent, and one of them could accept it immediately afterwards, which would put the row on a
     /// majority.
     pub fn emptiness<R: Rules>(&self) -> Emptiness {
-        let is_skipped = |key: &K| R::lacks(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
+        let is_skipped = |key: &K| R::has_flaw(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
         let is_live = |(key, accepted): (&K, &Accepted<V>)| accepted.content.live().is_some() && !is_skipped(key);
         if self.rows.iter().any(is_live) {
             Emptiness::Live

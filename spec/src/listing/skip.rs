@@ -97,7 +97,7 @@ impl<K, R: Rules> Skip<K, R> {
             true => Vote::Yes,
             false => Vote::No,
         };
-        let quorum_reduction = usize::from(R::lacks(Flaw::ListingFromOne));
+        let quorum_reduction = usize::from(R::has_flaw(Flaw::ListingFromOne));
         self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }
 }
@@ -109,7 +109,7 @@ impl<K: Ord + Clone, R: Rules> Machine<(NodeId, TombstoneRun<K>)> for Skip<K, R>
     fn on(&mut self, (from, reply): (NodeId, TombstoneRun<K>)) -> SkipStep<K> {
         self.replies.entry(from).or_insert_with(|| reply.clone());
         let agrees = |other: &TombstoneRun<K>| {
-            other.until == reply.until && (other.tombstones == reply.tombstones || R::lacks(Flaw::SkipWithoutDigest))
+            other.until == reply.until && (other.tombstones == reply.tombstones || R::has_flaw(Flaw::SkipWithoutDigest))
         };
         if self.is_majority(agrees) {
             return SkipStep::To(reply.until);

@@ -25,7 +25,7 @@ fn unstored<V>(content: Content<V>) -> Accepted<V> {
 pub fn stand_in<V, R: Rules>() -> Cell<V> {
     Cell {
         promised: STAND_IN,
-        accepted: (!R::lacks(Flaw::CorruptRowNotListed)).then(|| unstored(Content::Tombstone)),
+        accepted: (!R::has_flaw(Flaw::CorruptRowNotListed)).then(|| unstored(Content::Tombstone)),
     }
 }
 
@@ -36,5 +36,5 @@ pub fn is_stand_in<V>(value: &Accepted<V>) -> bool {
 
 /// The value that a client's listing shows for a suspect that corruption keeps a quorum from reading.
 pub fn listed_instead<V, R: Rules>(placeholder: V) -> Option<Accepted<V>> {
-    (!R::lacks(Flaw::UnreadableRowOmitted)).then(|| unstored(Content::Value(placeholder)))
+    (!R::has_flaw(Flaw::UnreadableRowOmitted)).then(|| unstored(Content::Value(placeholder)))
 }

@@ -92,7 +92,8 @@ impl Ledger {
     /// If a digest omits a tombstone, its replica seems to agree with one that has no row. The tombstone may belong to
     /// a failed delete, and a replica without it can still accept the deleted value.
     pub fn is_renewed_by<R: Rules>(digests: DigestScope) -> bool {
-        matches!(digests, DigestScope::ALL_ROWS | DigestScope::Everything) || R::lacks(Flaw::ComparedTombstoneConfirmed)
+        matches!(digests, DigestScope::ALL_ROWS | DigestScope::Everything)
+            || R::has_flaw(Flaw::ComparedTombstoneConfirmed)
     }
 
     /// Whether a tombstone has been purged since the comparison in progress started.
@@ -109,7 +110,7 @@ impl Ledger {
         let Some(mut comparison) = self.running.take_if(|running| running.started_ms == started_ms) else {
             return;
         };
-        if R::lacks(Flaw::StalenessFromComparisonEnd) {
+        if R::has_flaw(Flaw::StalenessFromComparisonEnd) {
             comparison.started_ms = now_ms;
         }
         // When a key range moves to another shard, the old shard removes its rows without tombstones. It may have done
@@ -129,8 +130,9 @@ impl Ledger {
     /// Like [`is_confirmed`](Self::is_confirmed), for the current row of a versioned key together with the row of the
     /// version that it refers to. A version that is live only on a minority can still be aborted.
     pub fn is_version_confirmed<R: Rules>(&self, current: (&[u8], Stamp), version: (&[u8], Stamp)) -> bool {
-        let is_live =
-            || self.is_confirmed_by_comparison::<R>(version.0, version.1) || R::lacks(Flaw::UnconfirmedVersionServed);
+        let is_live = || {
+            self.is_confirmed_by_comparison::<R>(version.0, version.1) || R::has_flaw(Flaw::UnconfirmedVersionServed)
+        };
         (self.is_confirmed_by_comparison::<R>(current.0, current.1) && is_live())
             || self.is_confirmed_by_coordinator::<R>(current.0, current.1)
     }
@@ -148,9 +150,9 @@ impl Ledger {
             // A comparison covers only the keys that the shard served throughout.
             let is_same_fence = comparison.fence(shard) == fence.map_or(0, |fence| fence.version);
             let is_stable = fence.is_none_or(|fence| fence.stable.contains(&object_key_of(key)));
-            let is_covered = (is_same_fence || R::lacks(Flaw::ComparisonOutlivesFence))
-                && (is_stable || R::lacks(Flaw::MovingRangeServedLocally))
-                && (!comparison.moving.contains(&shard) || R::lacks(Flaw::NewerFenceIgnored));
+            let is_covered = (is_same_fence || R::has_flaw(Flaw::ComparisonOutlivesFence))
+                && (is_stable || R::has_flaw(Flaw::MovingRangeServedLocally))
+                && (!comparison.moving.contains(&shard) || R::has_flaw(Flaw::NewerFenceIgnored));
             if !is_covered {
                 return None;
             }
@@ -182,13 +184,13 @@ impl Ledger {
         self.finished.as_ref().is_some_and(|comparison| {
             let is_unchanged = (comparison.lowest.get(&group_of(key))).is_none_or(|lowest| ballot < *lowest);
             let is_on_quorum = comparison.differing.is_empty() || !comparison.differing.has(Leaf::of(key));
-            (is_unchanged || R::lacks(Flaw::ChangedRowConfirmed))
-                && (is_on_quorum || R::lacks(Flaw::DifferingRowConfirmed))
+            (is_unchanged || R::has_flaw(Flaw::ChangedRowConfirmed))
+                && (is_on_quorum || R::has_flaw(Flaw::DifferingRowConfirmed))
         })
     }
 
     fn is_confirmed_by_coordinator<R: Rules>(&self, key: &[u8], ballot: Stamp) -> bool {
-        if R::lacks(Flaw::ConfirmationIgnoresBallot) {
+        if R::has_flaw(Flaw::ConfirmationIgnoresBallot) {
             return self.confirmed.iter().flatten().any(|(confirmed, _)| confirmed == key);
         }
         let entry = (key.to_vec(), ballot);

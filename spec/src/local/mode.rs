@@ -69,7 +69,7 @@ impl Token {
     pub fn of<V, R: Rules>(row: Option<&Accepted<V>>) -> Token {
         match row {
             Some(row) => Token::Ballot(row.ballot),
-            None if R::lacks(Flaw::MissingRowResetsToken) => Token::None,
+            None if R::has_flaw(Flaw::MissingRowResetsToken) => Token::None,
             // The tombstone may have been purged, while a replica that has left the partition still holds the object.
             None => Token::Quorum,
         }
@@ -78,7 +78,7 @@ impl Token {
     fn is_met_by<R: Rules>(self, ballot: Stamp) -> bool {
         match self {
             Token::None => true,
-            Token::Ballot(session_ballot) => ballot >= session_ballot || R::lacks(Flaw::TokenBallotIgnored),
+            Token::Ballot(session_ballot) => ballot >= session_ballot || R::has_flaw(Flaw::TokenBallotIgnored),
             Token::Quorum => false,
         }
     }
@@ -98,29 +98,29 @@ impl Mode {
     /// Whether a read in this mode may return the report's value.
     pub fn accepts<V: Value, R: Rules>(self, report: &Report<V>) -> bool {
         let is_fresh = report.staleness_ms.is_some_and(|ms| ms <= self.max_stale_ms());
-        (is_fresh || R::lacks(Flaw::StaleReplicaServes))
+        (is_fresh || R::has_flaw(Flaw::StaleReplicaServes))
             && report.describes_key::<R>()
             && self.accepts_value::<V, R>(report)
     }
 
     fn accepts_value<V: Value, R: Rules>(self, report: &Report<V>) -> bool {
-        let is_confirmed = report.is_confirmed || R::lacks(Flaw::UnconfirmedRowServed);
+        let is_confirmed = report.is_confirmed || R::has_flaw(Flaw::UnconfirmedRowServed);
         match (self, &report.accepted) {
             // For a versioned key, an absence must be confirmed: the null version may have been deleted and purged
             // after a PUT that the replica has missed.
             (Mode::Bounded { .. } | Mode::Offline { .. }, None) => {
-                report.agrees.is_none() || is_confirmed || R::lacks(Flaw::PurgedNullVersionTrusted)
+                report.agrees.is_none() || is_confirmed || R::has_flaw(Flaw::PurgedNullVersionTrusted)
             }
             (Mode::Bounded { .. }, Some(_)) => is_confirmed,
             // A conditional write that reached only a minority may have lost, and its client may have been told so. Its
             // value must therefore be confirmed.
             (Mode::Offline { .. }, Some(row)) => {
-                is_confirmed || row.base.is_none() || R::lacks(Flaw::OfflineServesProposal)
+                is_confirmed || row.base.is_none() || R::has_flaw(Flaw::OfflineServesProposal)
             }
-            (Mode::Session { .. }, None) => R::lacks(Flaw::SessionTrustsMissingRow),
+            (Mode::Session { .. }, None) => R::has_flaw(Flaw::SessionTrustsMissingRow),
             (Mode::Session { token, .. }, Some(row)) => is_confirmed && token.is_met_by::<R>(row.ballot),
             (Mode::Immutable { .. }, Some(row)) if row.content.live().is_some() => is_confirmed,
-            (Mode::Immutable { .. }, _) => R::lacks(Flaw::ImmutableMissTrusted),
+            (Mode::Immutable { .. }, _) => R::has_flaw(Flaw::ImmutableMissTrusted),
         }
     }
 }
@@ -128,10 +128,10 @@ impl Mode {
 impl<V> Report<V> {
     /// Whether the row alone determines the state of its key.
     fn describes_key<R: Rules>(&self) -> bool {
-        let is_open = !self.gate.is_closed() || R::lacks(Flaw::ClosedGateServedLocally);
+        let is_open = !self.gate.is_closed() || R::has_flaw(Flaw::ClosedGateServedLocally);
         is_open
             && match self.agrees {
-                Some(agrees) => agrees || R::lacks(Flaw::DisagreementServedLocally),
+                Some(agrees) => agrees || R::has_flaw(Flaw::DisagreementServedLocally),
                 None => !self.gate.invalidates_unversioned_read::<R>(),
             }
     }

@@ -32,7 +32,7 @@ impl Connectivity {
     pub fn of<R: Rules>(sets: &ReplicaSets, is_unreachable: impl Fn(NodeId) -> bool) -> Self {
         let vote = |member| if is_unreachable(member) { Vote::No } else { Vote::Open };
         let has_unreachable = || sets.members().into_iter().any(&is_unreachable);
-        match sets.verdict(vote) == Verdict::Impossible || (R::lacks(Flaw::OfflineWithQuorum) && has_unreachable()) {
+        match sets.verdict(vote) == Verdict::Impossible || (R::has_flaw(Flaw::OfflineWithQuorum) && has_unreachable()) {
             true => Connectivity::Offline,
             false => Connectivity::Online,
         }
@@ -53,21 +53,21 @@ pub struct Policy {
 impl Policy {
     /// The mode in which a single replica may serve a read, if there is one.
     pub fn mode<R: Rules>(self, guarantee: Guarantee, connectivity: Connectivity) -> Option<Mode> {
-        let is_offline = connectivity == Connectivity::Offline || R::lacks(Flaw::OfflineLimitOnline);
+        let is_offline = connectivity == Connectivity::Offline || R::has_flaw(Flaw::OfflineLimitOnline);
         let offline_limit_ms = self.offline_limit_ms.filter(|_| is_offline);
         let max_stale_ms = offline_limit_ms.unwrap_or(self.max_stale_ms);
         Some(match guarantee {
             Guarantee::Linearizable => return None,
             Guarantee::Bounded if offline_limit_ms.is_some() => Mode::Offline { max_stale_ms },
             Guarantee::Bounded => Mode::Bounded { max_stale_ms },
-            Guarantee::Session(token) if R::lacks(Flaw::SessionUsesOfflineLimit) => {
+            Guarantee::Session(token) if R::has_flaw(Flaw::SessionUsesOfflineLimit) => {
                 Mode::Session { max_stale_ms, token }
             }
             Guarantee::Session(token) => Mode::Session {
                 max_stale_ms: self.max_stale_ms,
                 token,
             },
-            Guarantee::ContentAddressed if self.is_permanent || R::lacks(Flaw::DeletableObjectUnbounded) => {
+            Guarantee::ContentAddressed if self.is_permanent || R::has_flaw(Flaw::DeletableObjectUnbounded) => {
                 Mode::Immutable { max_stale_ms: u64::MAX }
             }
             Guarantee::ContentAddressed => Mode::Immutable { max_stale_ms },
@@ -80,7 +80,7 @@ impl Token {
     /// rows cannot be compared, and a key changes its row when it is first written with versioning.
     #[must_use]
     pub fn for_row<I: PartialEq, R: Rules>(self, token_row: I, row: I) -> Token {
-        match token_row == row || R::lacks(Flaw::ForeignTokenCompared) {
+        match token_row == row || R::has_flaw(Flaw::ForeignTokenCompared) {
             true => self,
             false => Token::Quorum,
         }

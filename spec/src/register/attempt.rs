@@ -1,11 +1,11 @@
 //! The coordinator's side of the protocol: the parts that all attempts share.
 //!
-//! An *attempt* is one operation in flight on its coordinator. It consumes events (`start`, `on_reply`, `on_patience`,
-//! `on_view`, `again`) and returns the next action ([`Step`]). It proceeds in numbered rounds, each of which sends one
-//! request to all replicas. Replies to earlier rounds are ignored, so replies from different phases, stamps or views
-//! are never combined.
+//! An *attempt* is one operation in flight on its coordinator. It consumes events (`start`, `on_reply`,
+//! `on_straggler_timeout`, `on_view`, `again`) and returns the next action ([`Step`]). It proceeds in numbered rounds,
+//! each of which sends one request to all replicas. Replies to earlier rounds are ignored, so replies from different
+//! phases, stamps or views are never combined.
 //!
-//! The [view](crate::layout::View) determines the replicas. *Patience* is the straggler timeout, and `floor` is a
+//! The [view](crate::layout::View) determines the replicas. *Patience* is the straggler timeout, and `watermark` is a
 //! replica's [purge watermark](crate::tombstone).
 
 use alloc::collections::BTreeMap;
@@ -67,7 +67,7 @@ pub trait Attempt<V: Value> {
     /// Handles the reply of `from` to the request of `round`.
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> Step<V, Self::Outcome>;
     /// Handles the straggler timeout: some replicas have not replied, so the attempt continues without them if it can.
-    fn on_patience(&mut self) -> Step<V, Self::Outcome>;
+    fn on_straggler_timeout(&mut self) -> Step<V, Self::Outcome>;
     /// Handles an advance of the coordinator's view to one with these replicas.
     ///
     /// Replies under the older view are discarded, because all replies of a phase must be under one view. A write
@@ -88,7 +88,7 @@ pub enum Input<V> {
     /// A replica's reply to the request of this round.
     Reply(u32, NodeId, Reply<V>),
     /// The straggler timeout has expired.
-    Patience,
+    StragglerTimeout,
     /// The view has advanced to one with these replicas.
     View(ReplicaSets),
     /// The deadline passed.
@@ -103,7 +103,7 @@ impl<V: Value, A: Attempt<V>> Machine<Input<V>> for A {
             Input::Start(stamp) => self.start(stamp),
             Input::Again(stamp) => self.again(stamp),
             Input::Reply(round, from, reply) => self.on_reply(round, from, reply),
-            Input::Patience => self.on_patience(),
+            Input::StragglerTimeout => self.on_straggler_timeout(),
             Input::View(sets) => self.on_view(sets),
             Input::Deadline => Step::Done(self.on_deadline()),
         }
@@ -202,7 +202,7 @@ pub(super) enum PrepareReply<V> {
 impl<V: Value> PrepareReply<V> {
     pub(super) fn from_reply(reply: Reply<V>) -> Option<Self> {
         match reply {
-            Reply::Promise { accepted, floor } => Some(PrepareReply::Yes(ReadReply { accepted }, floor)),
+            Reply::Promise { accepted, watermark } => Some(PrepareReply::Yes(ReadReply { accepted }, watermark)),
             Reply::Nack { seen } => Some(PrepareReply::Newer(seen)),
             Reply::TooFarAhead => Some(PrepareReply::TooFarAhead),
             Reply::Row { .. } | Reply::Accept | Reply::Gated => None,
@@ -237,13 +237,13 @@ impl<V: Value> Round<PrepareReply<V>> {
 
     /// The highest purge watermark among the promises without a row. A tombstone at or below it may have existed and
     /// been purged.
-    pub(super) fn floor(&self) -> Stamp {
-        let floor = |promise: &PrepareReply<V>| match promise {
-            PrepareReply::Yes(reported, floor) if reported.accepted.is_none() => Some(*floor),
+    pub(super) fn watermark(&self) -> Stamp {
+        let watermark = |promise: &PrepareReply<V>| match promise {
+            PrepareReply::Yes(reported, watermark) if reported.accepted.is_none() => Some(*watermark),
             PrepareReply::Yes(..) | PrepareReply::Newer(_) | PrepareReply::TooFarAhead => None,
         };
-        let floors = self.replies().filter_map(|(_, promise)| floor(promise));
-        floors.max().unwrap_or(Stamp::ZERO)
+        let watermarks = self.replies().filter_map(|(_, promise)| watermark(promise));
+        watermarks.max().unwrap_or(Stamp::ZERO)
     }
 
     /// The highest stamp reported in a rejection.
@@ -293,5 +293,5 @@ pub(super) fn newest<'a, V: Value>(rows: impl Iterator<Item = &'a Accepted<V>>) 
 
 /// The number of votes by which a quorum is reduced: one if the rules have `flaw`, and otherwise zero.
 pub(super) fn quorum_shortfall<R: Rules>(flaw: Flaw) -> usize {
-    usize::from(R::lacks(flaw))
+    usize::from(R::has_flaw(flaw))
 }

@@ -180,34 +180,34 @@ impl<V: Value> Cell<V> {
     /// Serves one request. The caller must not send the reply until `changed`, and all state that the reply reports, is
     /// durable.
     ///
-    /// `floor` is the partition's [purge watermark](crate::tombstone). Tombstones at or below it may have been purged
-    /// after every replica held them, so a missing row may be newer than a request whose stamp is not above the floor.
-    /// Reads ignore the floor.
-    pub fn serve<R: Rules>(&self, floor: Stamp, request: &Request<V>) -> Served<V> {
+    /// `watermark` is the partition's [purge watermark](crate::tombstone). Tombstones at or below it may have been
+    /// purged after every replica held them, so a missing row may be newer than a request whose stamp is not above the
+    /// watermark. Reads ignore the watermark.
+    pub fn serve<R: Rules>(&self, watermark: Stamp, request: &Request<V>) -> Served<V> {
         match request {
             Request::Read(fetch) => self.unchanged(Reply::Row {
                 accepted: self.fetched(*fetch),
             }),
             Request::Write(new) => {
-                let respects_promise = new.ballot > self.promised || R::lacks(Flaw::WriteIgnoresPromise);
-                self.accept::<R>(floor, new, respects_promise)
+                let respects_promise = new.ballot > self.promised || R::has_flaw(Flaw::WriteIgnoresPromise);
+                self.accept::<R>(watermark, new, respects_promise)
             }
             Request::WriteBack(new) => {
-                let respects_promise = new.ballot >= self.promised || R::lacks(Flaw::WriteBackIgnoresPromise);
-                self.accept::<R>(floor, new, respects_promise)
+                let respects_promise = new.ballot >= self.promised || R::has_flaw(Flaw::WriteBackIgnoresPromise);
+                self.accept::<R>(watermark, new, respects_promise)
             }
             Request::Accept(new) => {
-                let respects_promise = new.ballot >= self.promised || R::lacks(Flaw::AcceptIgnoresPromise);
-                self.accept::<R>(floor, new, respects_promise)
+                let respects_promise = new.ballot >= self.promised || R::has_flaw(Flaw::AcceptIgnoresPromise);
+                self.accept::<R>(watermark, new, respects_promise)
             }
-            Request::Prepare { ballot, .. } => self.promise::<R>(floor, *ballot),
+            Request::Prepare { ballot, .. } => self.promise::<R>(watermark, *ballot),
         }
     }
 
     /// Stores a value that a majority of every older layout holds without a promise above it. The purge watermark and
     /// the gate are not checked, because the value passed them when it was first accepted.
     pub fn copy<R: Rules>(&self, value: &Accepted<V>) -> Copied<V> {
-        if self.ballot() < value.ballot && value.ballot < self.promised && !R::lacks(Flaw::SyncJoins) {
+        if self.ballot() < value.ballot && value.ballot < self.promised && !R::has_flaw(Flaw::SyncJoins) {
             return Copied::Promised(self.promised);
         }
         self.merge(value)
@@ -225,24 +225,24 @@ impl<V: Value> Cell<V> {
         })
     }
 
-    /// The stamp that a new value must exceed, apart from promises: the ballot of the accepted value, or `floor` if
+    /// The stamp that a new value must exceed, apart from promises: the ballot of the accepted value, or `watermark` if
     /// there is none.
-    pub fn ballot_or_floor(&self, floor: Stamp) -> Stamp {
-        self.accepted.as_ref().map_or(floor, |accepted| accepted.ballot)
+    pub fn ballot_or_watermark(&self, watermark: Stamp) -> Stamp {
+        self.accepted.as_ref().map_or(watermark, |accepted| accepted.ballot)
     }
 
-    fn accept<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, respects_promise: bool) -> Served<V> {
+    fn accept<R: Rules>(&self, watermark: Stamp, new: &Accepted<V>, respects_promise: bool) -> Served<V> {
         let is_repetition = |accepted: &Accepted<V>| accepted.ballot == new.ballot && accepted.op == new.op;
         if self.accepted.as_ref().is_some_and(is_repetition) {
             return self.unchanged(Reply::Accept);
         }
-        let newer = new.ballot > self.ballot() || R::lacks(Flaw::GoesBack);
-        if !respects_promise || !newer || self.is_below_floor::<R>(floor, new.ballot) {
+        let newer = new.ballot > self.ballot() || R::has_flaw(Flaw::GoesBack);
+        if !respects_promise || !newer || self.is_below_watermark::<R>(watermark, new.ballot) {
             return self.unchanged(Reply::Nack {
-                seen: self.highest_stamp(floor),
+                seen: self.highest_stamp(watermark),
             });
         }
-        let raised = if R::lacks(Flaw::GoesBack) {
+        let raised = if R::has_flaw(Flaw::GoesBack) {
             Stamp::ZERO
         } else {
             new.ballot
@@ -257,10 +257,10 @@ impl<V: Value> Cell<V> {
         }
     }
 
-    fn promise<R: Rules>(&self, floor: Stamp, ballot: Stamp) -> Served<V> {
-        if ballot <= self.promised || ballot <= self.ballot() || self.is_below_floor::<R>(floor, ballot) {
+    fn promise<R: Rules>(&self, watermark: Stamp, ballot: Stamp) -> Served<V> {
+        if ballot <= self.promised || ballot <= self.ballot() || self.is_below_watermark::<R>(watermark, ballot) {
             return self.unchanged(Reply::Nack {
-                seen: self.highest_stamp(floor),
+                seen: self.highest_stamp(watermark),
             });
         }
         let changed = Cell {
@@ -270,24 +270,28 @@ impl<V: Value> Cell<V> {
         Served {
             reply: Reply::Promise {
                 accepted: self.accepted.clone(),
-                floor,
+                watermark,
             },
             changed: Some(changed),
         }
     }
 
-    fn is_below_floor<R: Rules>(&self, floor: Stamp, stamp: Stamp) -> bool {
-        self.accepted.is_none() && stamp <= floor && !R::lacks(Flaw::FloorUnchecked)
+    fn is_below_watermark<R: Rules>(&self, watermark: Stamp, stamp: Stamp) -> bool {
+        self.accepted.is_none() && stamp <= watermark && !R::has_flaw(Flaw::FloorUnchecked)
     }
 
-    fn highest_stamp(&self, floor: Stamp) -> Stamp {
-        let floor = if self.accepted.is_none() { floor } else { Stamp::ZERO };
-        self.promised.max(self.ballot()).max(floor)
+    fn highest_stamp(&self, watermark: Stamp) -> Stamp {
+        let watermark = if self.accepted.is_none() {
+            watermark
+        } else {
+            Stamp::ZERO
+        };
+        self.promised.max(self.ballot()).max(watermark)
     }
 
     fn fetched(&self, fetch: Fetch) -> Option<Accepted<V>> {
         match fetch {
-            Fetch::Head => self.accepted.as_ref().map(Accepted::head),
+            Fetch::Metadata => self.accepted.as_ref().map(Accepted::head),
             Fetch::Full => self.accepted.clone(),
         }
     }

@@ -11,7 +11,7 @@
 //! - *Settle before reporting a failed condition.* A failed condition reveals a value, so a majority must first accept
 //!   that value, which *settles* it.
 //!
-//! `floor` is a [purge watermark](crate::tombstone), and a value's [head](Value::head) omits its inline body.
+//! `watermark` is a [purge watermark](crate::tombstone), and a value's [head](Value::head) omits its inline body.
 
 use core::marker::PhantomData;
 
@@ -54,7 +54,7 @@ pub enum ConditionalOutcome<V> {
     /// The write may have taken effect, may take effect later, or may never do so.
     Unknown,
     /// Nothing was proposed in time, and nothing will be.
-    Unreached,
+    NoQuorum,
 }
 
 /// A conditional write in flight.
@@ -127,7 +127,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     fn recheck(&mut self) -> ConditionalStep<V> {
         self.rounds += 1;
         self.phase = Phase::Rechecking(Round::numbered(self.rounds));
-        self.send(Request::Read(Fetch::Head))
+        self.send(Request::Read(Fetch::Metadata))
     }
 
     fn prepare(&mut self) -> ConditionalStep<V> {
@@ -140,7 +140,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     }
 
     fn propose(&mut self, value: Accepted<V>) -> ConditionalStep<V> {
-        if self.ballot.time > self.until && !R::lacks(Flaw::ProposedBeyondUntil) {
+        if self.ballot.time > self.until && !R::has_flaw(Flaw::ProposedBeyondUntil) {
             return Step::Done(self.on_deadline());
         }
         self.first_proposal = self.first_proposal.or(Some(self.ballot));
@@ -149,8 +149,8 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         self.send(Request::Accept(value))
     }
 
-    fn settle(&mut self, current: Option<&Accepted<V>>, floor: Stamp) -> ConditionalStep<V> {
-        let value = value_to_settle::<V, R>(current, floor, self.ballot);
+    fn settle(&mut self, current: Option<&Accepted<V>>, watermark: Stamp) -> ConditionalStep<V> {
+        let value = value_to_settle::<V, R>(current, watermark, self.ballot);
         self.rounds += 1;
         self.phase = Phase::Settling(value.clone(), Round::numbered(self.rounds));
         self.send(Request::Accept(value))
@@ -192,13 +192,13 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             PrepareReply::is_yes,
         ) {
             Verdict::Reached => {
-                let floor = round.floor();
+                let watermark = round.watermark();
                 let current = round.newest().cloned();
                 let on_majority = round.agrees_on(
                     &self.sets,
                     current.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot),
                 );
-                self.evaluate(current, floor, on_majority)
+                self.evaluate(current, watermark, on_majority)
             }
             Verdict::Pending => Step::Wait,
             Verdict::Impossible => Step::Again {
@@ -207,15 +207,15 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
     }
 
-    fn evaluate(&mut self, current: Option<Accepted<V>>, floor: Stamp, on_majority: bool) -> ConditionalStep<V> {
+    fn evaluate(&mut self, current: Option<Accepted<V>>, watermark: Stamp, on_majority: bool) -> ConditionalStep<V> {
         let is_settled = on_majority && self.first_proposal.is_none() && !self.settles_refusals;
-        match (self.lineage(current.as_ref(), floor), current) {
+        match (self.lineage(current.as_ref(), watermark), current) {
             (Lineage::Own, Some(own)) => self.propose(own.with_ballot(self.ballot)),
             (Lineage::Replaced, _) => Step::Done(ConditionalOutcome::Unknown),
             (Lineage::Own | Lineage::Void, current) => match self.change.decide(current.as_ref()) {
                 Decision::Write(content) => {
                     let base =
-                        Some(current.map_or_else(|| purged_ballot_bound::<R>(floor), |accepted| accepted.ballot));
+                        Some(current.map_or_else(|| purged_ballot_bound::<R>(watermark), |accepted| accepted.ballot));
                     self.propose(Accepted {
                         ballot: self.ballot,
                         op: self.op,
@@ -225,19 +225,19 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
                 }
                 // A value on a majority needs no settling, unless an earlier proposal of this operation could still
                 // take effect.
-                Decision::Refuse if is_settled || R::lacks(Flaw::RefusesUnsettled) => {
+                Decision::Refuse if is_settled || R::has_flaw(Flaw::RefusesUnsettled) => {
                     Step::Done(ConditionalOutcome::Refused(current))
                 }
-                Decision::Refuse => self.settle(current.as_ref(), floor),
+                Decision::Refuse => self.settle(current.as_ref(), watermark),
             },
         }
     }
 
-    fn lineage(&self, current: Option<&Accepted<V>>, floor: Stamp) -> Lineage {
+    fn lineage(&self, current: Option<&Accepted<V>>, watermark: Stamp) -> Lineage {
         let Some(current) = current else {
-            return self.lineage_of_absent_row(floor);
+            return self.lineage_of_absent_row(watermark);
         };
-        if R::lacks(Flaw::ForgetsOwnProposal) {
+        if R::has_flaw(Flaw::ForgetsOwnProposal) {
             return Lineage::Void;
         }
         if current.op == self.op {
@@ -245,7 +245,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
         match self.first_proposal {
             Some(first) if current.ballot > first && current.base.is_none_or(|base| base >= first) => {
-                if R::lacks(Flaw::RepeatsReplacedProposal) {
+                if R::has_flaw(Flaw::RepeatsReplacedProposal) {
                     Lineage::Void
                 } else {
                     Lineage::Replaced
@@ -257,9 +257,9 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
 
     /// The lineage of an absent row. If the purge watermark has reached the first proposal, the row may have held a
     /// tombstone that replaced the proposal, or that was the proposal itself.
-    fn lineage_of_absent_row(&self, floor: Stamp) -> Lineage {
+    fn lineage_of_absent_row(&self, watermark: Stamp) -> Lineage {
         match self.first_proposal {
-            Some(first) if floor >= first && !R::lacks(Flaw::ForgottenTakenForNever) => Lineage::Replaced,
+            Some(first) if watermark >= first && !R::has_flaw(Flaw::ForgottenTakenForNever) => Lineage::Replaced,
             Some(_) | None => Lineage::Void,
         }
     }
@@ -332,14 +332,14 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
         }
     }
 
-    fn on_patience(&mut self) -> ConditionalStep<V> {
+    fn on_straggler_timeout(&mut self) -> ConditionalStep<V> {
         self.newest_nack().map_or(Step::Wait, |above| Step::Again { above })
     }
 
     fn on_view(&mut self, sets: ReplicaSets) -> ConditionalStep<V> {
         self.sets = sets;
         match &self.phase {
-            Phase::Proposing(value, _) if R::lacks(Flaw::ProposalKeptAcrossViews) => self.propose(value.clone()),
+            Phase::Proposing(value, _) if R::has_flaw(Flaw::ProposalKeptAcrossViews) => self.propose(value.clone()),
             Phase::Rechecking(_) | Phase::Preparing(_) | Phase::Proposing(..) | Phase::Settling(..) => {
                 Step::Again { above: self.ballot }
             }
@@ -348,7 +348,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
 
     fn on_deadline(&self) -> ConditionalOutcome<V> {
         if self.first_proposal.is_none() {
-            ConditionalOutcome::Unreached
+            ConditionalOutcome::NoQuorum
         } else {
             ConditionalOutcome::Unknown
         }

@@ -27,8 +27,8 @@ use crate::stamp::Stamp;
 /// Whether a replica must not reply to `request`, because the part of the row that it needs is corrupt.
 pub fn abstains<V, R: Rules>(request: &Request<V>) -> bool {
     match request {
-        Request::Read(_) => !R::lacks(Flaw::CorruptReadAsAbsent),
-        Request::Prepare { .. } => !R::lacks(Flaw::CorruptPromisesAsAbsent),
+        Request::Read(_) => !R::has_flaw(Flaw::CorruptReadAsAbsent),
+        Request::Prepare { .. } => !R::has_flaw(Flaw::CorruptPromisesAsAbsent),
         Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => false,
     }
 }
@@ -37,22 +37,22 @@ pub fn abstains<V, R: Rules>(request: &Request<V>) -> bool {
 /// Conditions and locks need only the head. A value that is proposed again from such a promise has no body, and stays
 /// corrupt.
 pub fn promises_without_body<V, R: Rules>(request: &Request<V>, is_sole_replica: bool) -> bool {
-    matches!(request, Request::Prepare { .. }) && (is_sole_replica || R::lacks(Flaw::AnyReplicaPromisesWithoutBody))
+    matches!(request, Request::Prepare { .. }) && (is_sole_replica || R::has_flaw(Flaw::AnyReplicaPromisesWithoutBody))
 }
 
 /// Whether the row of a version, which otherwise rejects unconditional writes, serves `request` from its
 /// [`substitute`]. The deletion of a version needs a promise, which a row without its head cannot make.
 pub fn discards_version<V, R: Rules>(request: &Request<V>, has_lost_head: bool, is_sole_replica: bool) -> bool {
     matches!(request, Request::Write(new) if matches!(new.content, Content::Tombstone))
-        && (has_lost_head || R::lacks(Flaw::IntactVersionDiscarded))
-        && (is_sole_replica || R::lacks(Flaw::AnyReplicaDiscardsVersion))
+        && (has_lost_head || R::has_flaw(Flaw::IntactVersionDiscarded))
+        && (is_sole_replica || R::has_flaw(Flaw::AnyReplicaDiscardsVersion))
 }
 
 /// The row that stands in for a corrupt one, for the requests from which the replica does not abstain. It is never
 /// stored.
 pub fn substitute<V, R: Rules>(ceiling: Stamp) -> Cell<V> {
     Cell {
-        promised: match R::lacks(Flaw::CorruptIgnoresCeiling) {
+        promised: match R::has_flaw(Flaw::CorruptIgnoresCeiling) {
             true => Stamp::ZERO,
             // The promise is strictly above the ceiling, so that a repeated accept of the last ballot cannot replace
             // the row.

@@ -66,7 +66,7 @@ pub fn promised_ceiling<V, R: Rules>(request: &Request<V>) -> Option<Stamp> {
     else {
         return None;
     };
-    (!R::lacks(Flaw::CorruptPromiseForgotten)).then(|| Stamp::new(ballot.time.saturating_sub(1), 0))
+    (!R::has_flaw(Flaw::CorruptPromiseForgotten)).then(|| Stamp::new(ballot.time.saturating_sub(1), 0))
 }
 
 /// The replies to a survey's prepare that count as promises, given the replies to the `reads` of the head before it.
@@ -79,7 +79,7 @@ pub fn promises<V, R: Rules>(
 ) -> BTreeMap<NodeId, Holding<V>> {
     prepares.retain(|node, reply| {
         let has_intact_head = matches!(reads.get(node), Some(Holding::Intact(_)));
-        !(has_intact_head && matches!(reply, Holding::Corrupt)) || R::lacks(Flaw::AbstentionTakenForLoss)
+        !(has_intact_head && matches!(reply, Holding::Corrupt)) || R::has_flaw(Flaw::AbstentionTakenForLoss)
     });
     prepares
 }
@@ -95,7 +95,7 @@ pub fn destroys_last_copy<V: Value, R: Rules>(state: FencingState, before: &Cell
     after.accepted.as_ref().is_some_and(is_placeholder)
         && before.accepted.as_ref().is_some_and(is_intact)
         && state.tenure().is_some_and(|tenure| tenure.last < state.view().hi)
-        && !R::lacks(Flaw::PlaceholderReplacesValue)
+        && !R::has_flaw(Flaw::PlaceholderReplacesValue)
 }
 
 /// Whether a corrupt head may be given up in favour of the other replicas' values, which may be older. `row` identifies
@@ -104,7 +104,7 @@ pub fn destroys_last_copy<V: Value, R: Rules>(state: FencingState, before: &Cell
 ///
 /// The current row of a key is derived from its versions, so nothing reverts with it.
 pub fn may_revert<R: Rules>(row: Option<RowId>, is_forced: bool) -> bool {
-    let is_derived = row.is_some_and(|row| row == RowId::Current || R::lacks(Flaw::VersionTakenForDerivedRow));
+    let is_derived = row.is_some_and(|row| row == RowId::Current || R::has_flaw(Flaw::VersionTakenForDerivedRow));
     is_derived || is_forced
 }
 
@@ -112,7 +112,7 @@ pub fn may_revert<R: Rules>(row: Option<RowId>, is_forced: bool) -> bool {
 /// survey of another replica.
 pub fn replacement<V, R: Rules>(placeholder: Option<Accepted<V>>, ballot: Stamp, ceiling: Stamp) -> Cell<V> {
     Cell {
-        promised: match R::lacks(Flaw::LossDiscardsPromise) {
+        promised: match R::has_flaw(Flaw::LossDiscardsPromise) {
             true => ballot,
             false => ballot.max(substitute::<V, R>(ceiling).promised),
         },
@@ -129,7 +129,7 @@ pub fn counts_unstored<V, R: Rules>(sets: &ReplicaSets, me: NodeId, replies: &BT
         true => Vote::No,
         false => Vote::Open,
     };
-    sets.verdict(vote) == Verdict::Impossible || R::lacks(Flaw::UnstoredPromiseTrusted)
+    sets.verdict(vote) == Verdict::Impossible || R::has_flaw(Flaw::UnstoredPromiseTrusted)
 }
 
 impl<V: Value> Survey<'_, V> {
@@ -141,13 +141,13 @@ impl<V: Value> Survey<'_, V> {
             Some(Holding::Bodiless(_) | Holding::Corrupt) | None => Vote::No,
         };
         // A quorum knows the acknowledged value. The corrupt one may be from a failed write, and must not replace it.
-        let has_quorum = self.sets.verdict(vote) == Verdict::Reached && !R::lacks(Flaw::LostDespiteQuorum);
-        !has_quorum && (have_all_replied || R::lacks(Flaw::LostBeforeAllReplied))
+        let has_quorum = self.sets.verdict(vote) == Verdict::Reached && !R::has_flaw(Flaw::LostDespiteQuorum);
+        !has_quorum && (have_all_replied || R::has_flaw(Flaw::LostBeforeAllReplied))
     }
 
     /// The loss of a row whose head is intact, or `None` if its body may still be repaired.
     pub fn loss_of_body<R: Rules>(&self, head: &Accepted<V>) -> Option<Loss> {
-        let has_copy = self.values().any(|value| restores(head, value)) && !R::lacks(Flaw::LostDespiteCopy);
+        let has_copy = self.values().any(|value| restores(head, value)) && !R::has_flaw(Flaw::LostDespiteCopy);
         (self.is_blocked::<R>() && !has_copy && !self.would_displace_chosen::<R>(head)).then_some(Loss::Body)
     }
 
@@ -164,7 +164,7 @@ impl<V: Value> Survey<'_, V> {
         self.values()
             .any(|value| is_older(value) && value.content.live().is_some())
             && !self.sets.iter().any(may_be_chosen)
-            && !R::lacks(Flaw::LostDespiteQuorum)
+            && !R::has_flaw(Flaw::LostDespiteQuorum)
     }
 
     /// The loss of a row whose head is corrupt, or `None` if it must stay corrupt. `has_placeholder` is whether a
@@ -177,7 +177,7 @@ impl<V: Value> Survey<'_, V> {
         let mut replies = self.replies.clone();
         for holding in replies.values_mut() {
             let is_placeholder = matches!(holding, Holding::Intact(Some(value)) if value.op == PLACEHOLDER);
-            if is_placeholder && !R::lacks(Flaw::PlaceholderCountsAsIntact) {
+            if is_placeholder && !R::has_flaw(Flaw::PlaceholderCountsAsIntact) {
                 *holding = Holding::Corrupt;
             }
         }
@@ -193,7 +193,7 @@ impl<V: Value> Survey<'_, V> {
             return Some(Loss::Row);
         }
         // The other values may be older than the lost one, and nothing would show that to a client.
-        (may_revert || R::lacks(Flaw::LostRowReverts)).then_some(Loss::Revert)
+        (may_revert || R::has_flaw(Flaw::LostRowReverts)).then_some(Loss::Revert)
     }
 
     fn values(&self) -> impl Iterator<Item = &Accepted<V>> {

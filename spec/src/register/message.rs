@@ -9,7 +9,7 @@ use crate::stamp::Stamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Fetch {
     /// Everything but the inline body.
-    Head,
+    Metadata,
     /// The complete value. A driver may request only the head from some replicas; attempts handle both kinds of reply.
     Full,
 }
@@ -58,7 +58,7 @@ pub enum Reply<V> {
         /// The accepted value, if any.
         accepted: Option<Accepted<V>>,
         /// The partition's purge watermark: no tombstone above it has been purged.
-        floor: Stamp,
+        watermark: Stamp,
     },
     /// Rejected, because the replica has accepted, promised or purged a ballot that is at least as high. Nothing was
     /// changed.

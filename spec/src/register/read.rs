@@ -29,7 +29,7 @@ pub enum ReadOutcome<V> {
     /// The newest value is not on a majority, and cannot be written back because the bucket's gate is closed.
     Gated,
     /// No majority replied in time.
-    Unreached,
+    NoQuorum,
 }
 
 /// A read in flight.
@@ -116,7 +116,7 @@ impl<V: Value, R: Rules> Read<V, R> {
         // any majority would hold the tombstone, or would have purged it and rejected older values since. If a
         // watermark rejects the write-back, the row is settled.
         let on_majority = round.agrees_on(&self.sets, newest.ballot);
-        let after_fetch = if on_majority || R::lacks(Flaw::NoWriteBack) {
+        let after_fetch = if on_majority || R::has_flaw(Flaw::NoWriteBack) {
             AfterFetch::Return
         } else {
             AfterFetch::WriteBack
@@ -125,9 +125,11 @@ impl<V: Value, R: Rules> Read<V, R> {
     }
 
     fn with_newest(&mut self, newest: Accepted<V>, after_fetch: AfterFetch) -> ReadStep<V> {
-        let is_complete = newest.content.is_whole() || R::lacks(Flaw::HeadTakenForWhole);
+        let is_complete = newest.content.is_whole() || R::has_flaw(Flaw::HeadTakenForWhole);
         match after_fetch {
-            AfterFetch::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.into_head()))),
+            AfterFetch::Return if self.fetch == Fetch::Metadata => {
+                Step::Done(ReadOutcome::Found(Some(newest.into_head())))
+            }
             AfterFetch::Return if is_complete => Step::Done(ReadOutcome::Found(Some(newest))),
             AfterFetch::WriteBack if is_complete => self.write_back(newest),
             AfterFetch::Return | AfterFetch::WriteBack => self.fetch_body(newest, after_fetch),
@@ -217,7 +219,7 @@ impl<V: Value, R: Rules> Read<V, R> {
             Step::Again { above } => Step::Again { above },
             Step::Done(SettleOutcome::Settled(value)) => Step::Done(ReadOutcome::Found(Some(value))),
             Step::Done(SettleOutcome::Gated) => Step::Done(ReadOutcome::Gated),
-            Step::Done(SettleOutcome::Unreached) => Step::Done(ReadOutcome::Unreached),
+            Step::Done(SettleOutcome::NoQuorum) => Step::Done(ReadOutcome::NoQuorum),
         }
     }
 }
@@ -261,7 +263,7 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
         }
     }
 
-    fn on_patience(&mut self) -> ReadStep<V> {
+    fn on_straggler_timeout(&mut self) -> ReadStep<V> {
         match &mut self.phase {
             Phase::Reading(_) => Step::Wait,
             Phase::Fetching {
@@ -271,19 +273,19 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
                 self.fetch_body(newest, after_fetch)
             }
             Phase::WritingBack(_, round) => round.newest_nack().map_or(Step::Wait, |above| Step::Again { above }),
-            Phase::Settling(settle) => Self::from_settle_step(settle.on_patience()),
+            Phase::Settling(settle) => Self::from_settle_step(settle.on_straggler_timeout()),
         }
     }
 
     fn on_view(&mut self, sets: ReplicaSets) -> ReadStep<V> {
         self.sets = sets.for_reads::<R>();
         match &mut self.phase {
-            Phase::Reading(round) if R::lacks(Flaw::AnswersKeptAcrossViews) => {
+            Phase::Reading(round) if R::has_flaw(Flaw::AnswersKeptAcrossViews) => {
                 self.rounds += 1;
                 round.number = self.rounds;
                 self.send(Audience::All, Request::Read(self.fetch))
             }
-            Phase::WritingBack(value, _) if R::lacks(Flaw::WriteBackFollowsMove) => {
+            Phase::WritingBack(value, _) if R::has_flaw(Flaw::WriteBackFollowsMove) => {
                 let value = value.clone();
                 self.write_back(value)
             }
@@ -293,6 +295,6 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
     }
 
     fn on_deadline(&self) -> ReadOutcome<V> {
-        ReadOutcome::Unreached
+        ReadOutcome::NoQuorum
     }
 }

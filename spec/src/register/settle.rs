@@ -1,8 +1,8 @@
 //! Settling: having the current value accepted again under a new ballot.
 //!
 //! Settling repairs any row, regardless of promises and purge watermarks, and does not change its value. The value
-//! keeps its operation ID and its [`base`](Accepted::base). `floor` is a replica's [purge watermark](crate::tombstone).
-//! An absent value is settled as a tombstone.
+//! keeps its operation ID and its [`base`](Accepted::base). `watermark` is a replica's [purge
+//! watermark](crate::tombstone). An absent value is settled as a tombstone.
 
 use core::marker::PhantomData;
 
@@ -23,7 +23,7 @@ pub enum SettleOutcome<V> {
     /// The value is live and the bucket's [gate](crate::gate) is closed.
     Gated,
     /// No majority replied in time.
-    Unreached,
+    NoQuorum,
 }
 
 /// An attempt to settle one row.
@@ -48,10 +48,10 @@ enum Phase<V> {
 /// the settling can therefore determine that its proposal was not replaced, and retry.
 pub(super) fn value_to_settle<V: Value, R: Rules>(
     newest: Option<&Accepted<V>>,
-    floor: Stamp,
+    watermark: Stamp,
     ballot: Stamp,
 ) -> Accepted<V> {
-    let omits_base = R::lacks(Flaw::SettledLooksNew);
+    let omits_base = R::has_flaw(Flaw::SettledLooksNew);
     let mut value = match newest {
         Some(accepted) => Accepted {
             base: accepted.base.or((!omits_base).then_some(accepted.ballot)),
@@ -60,22 +60,22 @@ pub(super) fn value_to_settle<V: Value, R: Rules>(
         None => Accepted {
             ballot,
             op: OpId::default(),
-            base: (!omits_base).then(|| purged_ballot_bound::<R>(floor)),
+            base: (!omits_base).then(|| purged_ballot_bound::<R>(watermark)),
             content: Content::Tombstone,
         },
     };
-    if R::lacks(Flaw::SettleRenames) {
+    if R::has_flaw(Flaw::SettleRenames) {
         value.op = OpId::default();
     }
     value
 }
 
 /// An upper bound on the ballot of a tombstone that may have been purged, if the promises report no row.
-pub(super) fn purged_ballot_bound<R: Rules>(floor: Stamp) -> Stamp {
-    if R::lacks(Flaw::BaseIgnoresFloor) {
+pub(super) fn purged_ballot_bound<R: Rules>(watermark: Stamp) -> Stamp {
+    if R::has_flaw(Flaw::BaseIgnoresFloor) {
         Stamp::ZERO
     } else {
-        floor
+        watermark
     }
 }
 
@@ -139,7 +139,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
             PrepareReply::is_yes,
         ) {
             Verdict::Reached => {
-                let value = value_to_settle::<V, R>(round.newest(), round.floor(), self.ballot);
+                let value = value_to_settle::<V, R>(round.newest(), round.watermark(), self.ballot);
                 self.accept(value)
             }
             Verdict::Pending => Step::Wait,
@@ -190,7 +190,7 @@ impl<V: Value, R: Rules> Attempt<V> for Settle<V, R> {
         }
     }
 
-    fn on_patience(&mut self) -> Step<V, SettleOutcome<V>> {
+    fn on_straggler_timeout(&mut self) -> Step<V, SettleOutcome<V>> {
         self.newest_nack().map_or(Step::Wait, |above| Step::Again { above })
     }
 
@@ -200,6 +200,6 @@ impl<V: Value, R: Rules> Attempt<V> for Settle<V, R> {
     }
 
     fn on_deadline(&self) -> SettleOutcome<V> {
-        SettleOutcome::Unreached
+        SettleOutcome::NoQuorum
     }
 }

@@ -85,7 +85,7 @@ impl Replicas {
                         }
                     }
                     if matches!(next, Step::Wait) {
-                        attempt.on_patience()
+                        attempt.on_straggler_timeout()
                     } else {
                         next
                     }
@@ -106,7 +106,7 @@ impl Replicas {
     fn read(&mut self, reachable: &[u64], times: &[u64]) -> Option<&'static str> {
         match self.run(&mut Read::<_, Sound>::new(Self::sets(), Fetch::Full), reachable, times) {
             ReadOutcome::Found(found) => found.and_then(|accepted| accepted.content.live().map(|text| text.0)),
-            outcome @ (ReadOutcome::Gated | ReadOutcome::Unreached) => panic!("{outcome:?}"),
+            outcome @ (ReadOutcome::Gated | ReadOutcome::NoQuorum) => panic!("{outcome:?}"),
         }
     }
 

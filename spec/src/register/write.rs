@@ -69,11 +69,11 @@ impl<V: Value, R: Rules> Write<V, R> {
     }
 
     fn send_under(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
-        if stamp.time > self.until && !R::lacks(Flaw::ProposedBeyondUntil) {
+        if stamp.time > self.until && !R::has_flaw(Flaw::ProposedBeyondUntil) {
             return Step::Done(WriteOutcome::Unknown);
         }
         self.round
-            .next(|vote| R::lacks(Flaw::EarlierMajorityCounts) && vote.is_yes());
+            .next(|vote| R::has_flaw(Flaw::EarlierMajorityCounts) && vote.is_yes());
         self.ballot = stamp;
         self.send()
     }
@@ -101,7 +101,7 @@ impl<V: Value, R: Rules> Write<V, R> {
     }
 
     fn on_rejected(&self) -> Step<V, WriteOutcome> {
-        let retries = self.mode == WriteMode::Available || R::lacks(Flaw::StrictWriteRetries);
+        let retries = self.mode == WriteMode::Available || R::has_flaw(Flaw::StrictWriteRetries);
         match self.round.newest_nack() {
             _ if self.round.is_gated() => Step::Done(WriteOutcome::Gated),
             Some(above) if retries => Step::Again { above },
@@ -122,7 +122,7 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
     }
 
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> Step<V, WriteOutcome> {
-        if round != self.round.number && !R::lacks(Flaw::EarlierMajorityCounts) {
+        if round != self.round.number && !R::has_flaw(Flaw::EarlierMajorityCounts) {
             return Step::Wait;
         }
         let Some(vote) = AcceptReply::from_reply(&reply) else {
@@ -136,7 +136,7 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
         }
     }
 
-    fn on_patience(&mut self) -> Step<V, WriteOutcome> {
+    fn on_straggler_timeout(&mut self) -> Step<V, WriteOutcome> {
         match (self.mode, self.round.newest_nack()) {
             (WriteMode::Available, Some(above)) => Step::Again { above },
             (WriteMode::Available, None) | (WriteMode::Strict, _) => Step::Wait,
@@ -145,7 +145,7 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
 
     fn on_view(&mut self, sets: ReplicaSets) -> Step<V, WriteOutcome> {
         self.sets = sets;
-        self.round.next(|_| R::lacks(Flaw::AnswersKeptAcrossViews));
+        self.round.next(|_| R::has_flaw(Flaw::AnswersKeptAcrossViews));
         match self.verdict() {
             Verdict::Reached => Step::Done(WriteOutcome::Written(self.ballot)),
             Verdict::Pending | Verdict::Impossible => self.send(),

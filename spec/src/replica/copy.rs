@@ -22,7 +22,7 @@ pub(super) fn serve<S: Store, R: Rules>(
     fence: Option<&Fence>,
 ) -> Result<Served<S::Value, S::Payload>, Rejection> {
     let unchanged = |outcome| Ok(Served::unchanged(Reply::Copied(outcome)));
-    let is_frozen = mover.is_some_and(is_frozen_version) && !R::lacks(Flaw::FrozenCopyBlocked);
+    let is_frozen = mover.is_some_and(is_frozen_version) && !R::has_flaw(Flaw::FrozenCopyBlocked);
     if mover.is_some() && !is_frozen {
         let Openness { synced, .. } = store.openness()?;
         if !accepts_copies::<R>(admitted.entered(), synced) {
@@ -31,10 +31,10 @@ pub(super) fn serve<S: Store, R: Rules>(
     }
     let departed = fence.and_then(Fence::removable_keys::<R>);
     let has_departed = departed.is_some_and(|keys| keys.contains(&object_key_of(&store.row_key(RowRef::Target))));
-    if has_departed && !R::lacks(Flaw::DepartedRowCopied) {
+    if has_departed && !R::has_flaw(Flaw::DepartedRowCopied) {
         return unchanged(CopyOutcome::AlreadyStored);
     }
-    let before = store.row(RowRef::Target, Fetch::Head)?;
+    let before = store.row(RowRef::Target, Fetch::Metadata)?;
     // Promises are ignored in two cases. No operation that holds one can complete in a shard that is frozen for a
     // rebuild of its map, and gates and fences do not use consensus.
     let copied = match is_frozen || value.content.live().is_some_and(Value::keeps_stamp) {
@@ -44,13 +44,13 @@ pub(super) fn serve<S: Store, R: Rules>(
     let after = match copied {
         Copied::Held => return unchanged(CopyOutcome::AlreadyStored),
         Copied::Promised(above) => return unchanged(CopyOutcome::Promised(above)),
-        Copied::Taken(_) if !value.content.is_whole() && !R::lacks(Flaw::HeadCopied) => {
+        Copied::Taken(_) if !value.content.is_whole() && !R::has_flaw(Flaw::HeadCopied) => {
             return unchanged(CopyOutcome::NeedsBody);
         }
         Copied::Taken(after) => after,
     };
     let mark = match target.versioned_row::<R>(store.gate(GateRef::Named)?.gate) {
-        Some(row) if !R::lacks(Flaw::CopiedKeyUnmarked) => changed_mark::<S, R>(store, row, &after)?,
+        Some(row) if !R::has_flaw(Flaw::CopiedKeyUnmarked) => changed_mark::<S, R>(store, row, &after)?,
         Some(_) | None => None,
     };
     let row = RowRef::Target;
@@ -75,7 +75,7 @@ fn changed_mark<S: Store, R: Rules>(
         loaded.changed_mark::<S, R>(store)
     });
     match mark {
-        Err(Rejection::Unreadable(Unreadable::Corrupt)) => Ok((!R::lacks(Flaw::CorruptKeyUnmarked)).then_some(true)),
+        Err(Rejection::Unreadable(Unreadable::Corrupt)) => Ok((!R::has_flaw(Flaw::CorruptKeyUnmarked)).then_some(true)),
         mark => mark,
     }
 }

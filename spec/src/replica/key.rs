@@ -28,7 +28,7 @@ pub(super) fn serve<S: Store, R: Rules>(
     if let Some(adopted) = gate.adopted::<R>(carried) {
         return Err(Adoption::Gate(GateRef::Named, adopted).into());
     }
-    let is_checked = !R::lacks(Flaw::UnversionedGateServesVersions) && !R::lacks(Flaw::VersionedGateNotAdopted);
+    let is_checked = !R::has_flaw(Flaw::UnversionedGateServesVersions) && !R::has_flaw(Flaw::VersionedGateNotAdopted);
     if !gate.gate.is_versioned() && is_checked {
         return Err(Rejection::UnversionedGate.into());
     }
@@ -69,18 +69,18 @@ pub(super) fn apply<S: Store, R: Rules>(
             None,
         ));
     }
-    let floor = store.floor()?;
+    let watermark = store.watermark()?;
     // A new stamp must exceed the ballots in the key's other rows too. If one of those is ahead of the clock, the limit
     // on clock skew must therefore allow for it.
     let promised = loaded.cell(RowId::Version(VersionId::Null)).promised;
     let now_us = clock.now_us.max(promised.max(loaded.rows.current.promised).time);
-    if let Some(reply) = rejection::<_, R>((loaded.cell(row), floor), gate, now_us, clock.skew_us, row_request) {
+    if let Some(reply) = rejection::<_, R>((loaded.cell(row), watermark), gate, now_us, clock.skew_us, row_request) {
         return Ok((bare_response(row, reply, clock), None));
     }
     // A request changes only the row that it addresses, and the row of the version that it carries.
     let carried_row = version.map(RowId::Version).filter(|carried| *carried != row);
     let previous = [Some(row), carried_row].map(|row| row.map(|row| (row, loaded.cell(row).clone())));
-    let served = loaded.rows.serve::<R>(floor, clock.due_ms, request);
+    let served = loaded.rows.serve::<R>(watermark, clock.due_ms, request);
     if served.transaction.is_empty() {
         return Ok((served.response, None));
     }
@@ -95,7 +95,7 @@ pub(super) fn apply<S: Store, R: Rules>(
         });
     let transaction = Transaction {
         changes: Changes::Key(changes.collect()),
-        mark: mark.filter(|_| !R::lacks(Flaw::ChangedKeyUnmarked)),
+        mark: mark.filter(|_| !R::has_flaw(Flaw::ChangedKeyUnmarked)),
         replaces_corrupt_row: false,
     };
     Ok((served.response, Some(transaction)))
@@ -130,7 +130,7 @@ fn load<S: Store, R: Rules>(
         }
     };
     if let Some(id) = version {
-        loaded.add(store, id, Fetch::Head)?;
+        loaded.add(store, id, Fetch::Metadata)?;
     }
     Ok((loaded, version))
 }
@@ -146,7 +146,7 @@ fn discard<S: Store, R: Rules>(
         return Ok(None);
     }
     let row = RowRef::OfKey(RowId::Version(id));
-    let has_lost_head = matches!(store.row(row, Fetch::Head), Err(Unreadable::Corrupt));
+    let has_lost_head = matches!(store.row(row, Fetch::Metadata), Err(Unreadable::Corrupt));
     if !discards_version::<_, R>(request, has_lost_head, store.is_sole_replica()) {
         return Ok(None);
     }
@@ -161,7 +161,7 @@ fn discard<S: Store, R: Rules>(
             before: Cell::default(),
             after: stored_form(store, after),
         }),
-        mark: (!R::lacks(Flaw::CorruptKeyUnmarked)).then_some(true),
+        mark: (!R::has_flaw(Flaw::CorruptKeyUnmarked)).then_some(true),
         replaces_corrupt_row: true,
     });
     let response = bare_response(RowId::Version(id), served.reply, clock);

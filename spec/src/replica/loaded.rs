@@ -51,11 +51,11 @@ impl<P: Value> LoadedKey<P> {
         let mut loaded = LoadedKey {
             rows: KeyRows::default(),
             is_marked,
-            needs_search: is_marked && !R::lacks(Flaw::MarkIgnored),
+            needs_search: is_marked && !R::has_flaw(Flaw::MarkIgnored),
         };
         let fetch = match body == Some(RowId::Current) {
             true => Fetch::Full,
-            false => Fetch::Head,
+            false => Fetch::Metadata,
         };
         loaded.rows.current = read(store, RowId::Current, fetch)?;
         match body {
@@ -65,11 +65,11 @@ impl<P: Value> LoadedKey<P> {
             }
             Some(RowId::Current) | None => {}
         }
-        loaded.add(store, VersionId::Null, Fetch::Head)?;
+        loaded.add(store, VersionId::Null, Fetch::Metadata)?;
         loaded.add_referenced(store)?;
         // An unmarked key can still disagree, because writes from before versioning change the null version's row
         // without setting a mark.
-        loaded.needs_search |= !loaded.rows.agrees::<R>() && !R::lacks(Flaw::UnmarkedKeyNotSearched);
+        loaded.needs_search |= !loaded.rows.agrees::<R>() && !R::has_flaw(Flaw::UnmarkedKeyNotSearched);
         Ok(loaded)
     }
 
@@ -88,7 +88,7 @@ impl<P: Value> LoadedKey<P> {
 
     fn add_referenced<S: Store<Payload = P>>(&mut self, store: &mut S) -> Result<(), Rejection> {
         match self.current() {
-            Some(current) => self.add(store, current.id, Fetch::Head),
+            Some(current) => self.add(store, current.id, Fetch::Metadata),
             None => Ok(()),
         }
     }

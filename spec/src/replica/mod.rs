@@ -103,14 +103,15 @@ pub fn admit<R: Rules>(
     openness: impl FnOnce() -> Loaded<Openness>,
 ) -> Result<Admitted, Interruption> {
     let Fencing { state, view, .. } = *fencing;
-    if state.is_contradicted(fencing.local_newest, view, fencing.sender_newest) && !R::lacks(Flaw::OtherLayoutServed) {
+    if state.is_contradicted(fencing.local_newest, view, fencing.sender_newest) && !R::has_flaw(Flaw::OtherLayoutServed)
+    {
         return Err(Rejection::OtherLayouts.into());
     }
     let admitted = state.admit::<R>(fencing.partition, view).map_err(Rejection::Refused)?;
     if admitted.raises_view() {
         return Err(Adoption::View(admitted.view()).into());
     }
-    if fencing.needs_floor {
+    if fencing.needs_watermark {
         let Openness { synced, raised } = openness()?;
         if !is_open::<R>(admitted.entered(), synced, raised) {
             return Err(Rejection::Refused(Refusal::Entering).into());
@@ -121,15 +122,15 @@ pub fn admit<R: Rules>(
 
 /// Returns the replica's fence for the header's shard, once the replica has stored everything in the header.
 fn check_header<S: Store, R: Rules>(store: &mut S, header: &Header) -> Result<Option<Fence>, Interruption> {
-    let Header { fence, floor, gate } = header;
+    let Header { fence, watermark, gate } = header;
     // A missing gate is open, so only a versioned one has to be stored.
     if gate.gate.is_versioned()
         && let Some(adopted) = store.gate(GateRef::OfShard(fence.shard))?.adopted::<R>(*gate)
     {
         return Err(Adoption::Gate(GateRef::OfShard(fence.shard), adopted).into());
     }
-    if *floor > Stamp::ZERO && store.floor()? < *floor && !R::lacks(Flaw::HeaderFloorNotAdopted) {
-        return Err(Adoption::Floor(*floor).into());
+    if *watermark > Stamp::ZERO && store.watermark()? < *watermark && !R::has_flaw(Flaw::HeaderFloorNotAdopted) {
+        return Err(Adoption::Watermark(*watermark).into());
     }
     let stored = store.fence(fence.shard)?;
     // A missing fence has version 0.

@@ -109,7 +109,7 @@ pub enum Adoption {
     /// A gate.
     Gate(GateRef, GateState),
     /// The partition's purge watermark.
-    Floor(Stamp),
+    Watermark(Stamp),
     /// The fence of a shard.
     Fence(Box<Fence>),
 }

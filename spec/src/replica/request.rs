@@ -39,8 +39,8 @@ pub struct Fencing {
     pub view: View,
     /// Identifies the sender's newest layout.
     pub sender_newest: LayoutMark,
-    /// Whether the request [needs the purge watermark](crate::peer::Call::needs_floor).
-    pub needs_floor: bool,
+    /// Whether the request [needs the purge watermark](crate::peer::Call::needs_watermark).
+    pub needs_watermark: bool,
 }
 
 /// The properties of a row that follow from its key.
@@ -126,7 +126,7 @@ impl Target {
     pub(super) fn versioned_row<R: Rules>(self, gate: Gate) -> Option<RowId> {
         let is_governed = |row: &RowId| *row != RowId::Version(VersionId::Null) || gate.is_versioned();
         self.row
-            .filter(|row| is_governed(row) && !R::lacks(Flaw::VersionedRowChangedAlone))
+            .filter(|row| is_governed(row) && !R::has_flaw(Flaw::VersionedRowChangedAlone))
     }
 }
 
@@ -147,6 +147,6 @@ pub(super) fn needed_part<V>(request: &register::Request<V>) -> Fetch {
     match request {
         register::Request::Read(fetch) => *fetch,
         register::Request::Prepare { .. } => Fetch::Full,
-        register::Request::Write(_) | register::Request::WriteBack(_) | register::Request::Accept(_) => Fetch::Head,
+        register::Request::Write(_) | register::Request::WriteBack(_) | register::Request::Accept(_) => Fetch::Metadata,
     }
 }

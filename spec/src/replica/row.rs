@@ -43,14 +43,14 @@ pub(super) fn serve<S: Store, R: Rules>(
         loaded => (loaded?, false),
     };
     // The purge watermark stands in only for a missing value, and reads do not depend on it.
-    let floor = match cell.accepted.is_none() && !is_read(request) {
-        true => store.floor()?,
+    let watermark = match cell.accepted.is_none() && !is_read(request) {
+        true => store.watermark()?,
         false => Stamp::ZERO,
     };
     let clock = store.clock();
     // This is the result of `serve_row`, without its copy of the value.
     if matches!(request, Request::Read(Fetch::Full))
-        && rejection::<_, R>((&cell, floor), gate.gate, clock.now_us, clock.skew_us, request).is_none()
+        && rejection::<_, R>((&cell, watermark), gate.gate, clock.now_us, clock.skew_us, request).is_none()
     {
         let accepted = cell.accepted;
         return Ok(Served::unchanged(Reply::Row(
@@ -58,7 +58,7 @@ pub(super) fn serve<S: Store, R: Rules>(
             gate.gate,
         )));
     }
-    let stored = StoredRow { cell, floor, gate };
+    let stored = StoredRow { cell, watermark, gate };
     let served = serve_row::<_, R>(admitted, &stored, clock.now_us, clock.skew_us, request);
     let transaction = served.changed.map(|after| Transaction {
         changes: Changes::Row(Change {
@@ -66,7 +66,7 @@ pub(super) fn serve<S: Store, R: Rules>(
             before: stored.cell,
             after,
         }),
-        mark: (versioned_row.is_some() && !R::lacks(Flaw::CorruptKeyUnmarked)).then_some(true),
+        mark: (versioned_row.is_some() && !R::has_flaw(Flaw::CorruptKeyUnmarked)).then_some(true),
         replaces_corrupt_row: is_corrupt,
     });
     let reply = Reply::Row(served.reply, gate.gate);
@@ -81,20 +81,20 @@ fn is_served_alone<S: Store, R: Rules>(store: &mut S, row: RowId, request: &Requ
     let &Request::Prepare { ballot, purpose } = request else {
         return Ok(proposed(request).is_some());
     };
-    if purpose != Purpose::Settle || R::lacks(Flaw::CorruptRowBlocksPromises) {
+    if purpose != Purpose::Settle || R::has_flaw(Flaw::CorruptRowBlocksPromises) {
         return Ok(false);
     }
     // The promise of the current row depends on no other row, so that row can always be repaired first. The promise of
     // a version's row depends only on the current row's ballot, which it may have to exceed.
     Ok(row == RowId::Current
-        || R::lacks(Flaw::LonePromiseBelowCurrent)
-        || ballot > store.row(RowRef::OfKey(RowId::Current), Fetch::Head)?.ballot())
+        || R::has_flaw(Flaw::LonePromiseBelowCurrent)
+        || ballot > store.row(RowRef::OfKey(RowId::Current), Fetch::Metadata)?.ballot())
 }
 
 fn load<S: Store, R: Rules>(store: &mut S, request: &Request<S::Value>) -> Loaded<Cell<S::Value>> {
     match store.row(RowRef::Target, needed_part(request)) {
         Err(Unreadable::Corrupt) if promises_without_body::<_, R>(request, store.is_sole_replica()) => {
-            store.row(RowRef::Target, Fetch::Head)
+            store.row(RowRef::Target, Fetch::Metadata)
         }
         loaded => loaded,
     }
@@ -136,9 +136,9 @@ fn row_reply<S: Store>(store: &S, reply: register::Reply<Version<S::Payload>>) -
         register::Reply::Row { accepted } => register::Reply::Row {
             accepted: convert(accepted),
         },
-        register::Reply::Promise { accepted, floor } => register::Reply::Promise {
+        register::Reply::Promise { accepted, watermark } => register::Reply::Promise {
             accepted: convert(accepted),
-            floor,
+            watermark,
         },
         register::Reply::Accept => register::Reply::Accept,
         register::Reply::Nack { seen } => register::Reply::Nack { seen },

@@ -35,7 +35,7 @@ pub trait Store {
     /// The state that determines whether the replica serves the partition.
     fn openness(&mut self) -> Loaded<Openness>;
     /// The partition's [purge watermark](crate::tombstone).
-    fn floor(&mut self) -> Loaded<Stamp>;
+    fn watermark(&mut self) -> Loaded<Stamp>;
     /// The replica's fence for a shard.
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>>;
     /// A gate. It is open if it was never written, or if the request names none.

@@ -23,8 +23,8 @@ const OTHER_SHARD: ShardId = BucketId([2; 16]);
 #[derive(Default)]
 struct Replica {
     fences: Vec<Fence>,
-    floor: Stamp,
-    floor_loads: usize,
+    watermark: Stamp,
+    watermark_loads: usize,
     fence_loads: usize,
 }
 
@@ -48,9 +48,9 @@ impl Store for Replica {
         Err(Unreadable::Failed)
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        self.floor_loads += 1;
-        Ok(self.floor)
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        self.watermark_loads += 1;
+        Ok(self.watermark)
     }
 
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>> {
@@ -122,7 +122,7 @@ fn request<'a>(header: Option<&'a Header>, operation: Operation<'a, Row, Object>
         local_newest: LayoutMark(1),
         view: knowledge.view(partition),
         sender_newest: LayoutMark(1),
-        needs_floor: false,
+        needs_watermark: false,
     };
     let (shard, row) = (Some(SHARD), None);
     Request {
@@ -173,12 +173,12 @@ fn fence_of_the_header_is_loaded_only_once() {
 #[test]
 fn purge_watermark_applies_to_writes_and_is_not_loaded_for_reads() {
     let mut replica = Replica {
-        floor: Stamp::new(5, 1),
+        watermark: Stamp::new(5, 1),
         ..Replica::default()
     };
-    let read = register::Request::Read(Fetch::Head);
+    let read = register::Request::Read(Fetch::Metadata);
     assert!(serve::<_, Sound>(&mut replica, &request(None, Operation::Row(&read))).is_ok());
-    assert_eq!(replica.floor_loads, 0);
+    assert_eq!(replica.watermark_loads, 0);
     let mut reply = |time| serve::<_, Sound>(&mut replica, &request(None, Operation::Row(&deletion(time))));
     let seen = Stamp::new(5, 1);
     assert_eq!(
@@ -190,12 +190,12 @@ fn purge_watermark_applies_to_writes_and_is_not_loaded_for_reads() {
 
 #[test]
 fn record_of_a_missing_row_has_the_purge_watermark_exactly_once() {
-    for operation in [register::Request::Read(Fetch::Head), deletion(6)] {
+    for operation in [register::Request::Read(Fetch::Metadata), deletion(6)] {
         let (mut replica, request) = (Replica::default(), request(None, Operation::Row(&operation)));
         let mut store = RecordingStore::new(&mut replica, true);
         let outcome = serve::<_, Sound>(&mut store, &request);
         let record = store.finish(0, (b"key", None), &request, &outcome).unwrap();
-        let floors = record.loads.iter().filter(|load| matches!(load, Load::Floor(_)));
-        assert_eq!(floors.count(), 1, "{record:?}");
+        let watermarks = record.loads.iter().filter(|load| matches!(load, Load::Watermark(_)));
+        assert_eq!(watermarks.count(), 1, "{record:?}");
     }
 }

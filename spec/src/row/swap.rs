@@ -32,7 +32,7 @@ pub enum Guard {
     /// The row has no live value.
     Absent,
     /// The row holds the value that this operation wrote.
-    MadeBy(OpId),
+    WrittenBy(OpId),
     /// The row's object, or its absence, satisfies this condition.
     Object(Condition),
 }
@@ -77,7 +77,7 @@ impl Guard {
         let live = current.and_then(|accepted| accepted.content.live());
         match self {
             Guard::Absent => live.is_none(),
-            Guard::MadeBy(op) => current.is_some_and(|accepted| accepted.op == *op),
+            Guard::WrittenBy(op) => current.is_some_and(|accepted| accepted.op == *op),
             Guard::Object(condition) => condition.holds(etag(live)),
         }
     }
@@ -143,7 +143,7 @@ mod tests {
             Swap { guard, content }.decide(current) == Decision::Write(Content::Tombstone)
         };
         assert!(writes(Guard::Absent, None) && !writes(Guard::Absent, Some(&current)));
-        assert!(writes(Guard::MadeBy(current.op), Some(&current)));
-        assert!(!writes(Guard::MadeBy(OpId([2; 16])), Some(&current)));
+        assert!(writes(Guard::WrittenBy(current.op), Some(&current)));
+        assert!(!writes(Guard::WrittenBy(OpId([2; 16])), Some(&current)));
     }
 }

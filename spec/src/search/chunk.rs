@@ -59,13 +59,13 @@ impl<K: Ord + Clone, M, R: Rules> Chunker<K, M, R> {
     /// Adds a row or tombstone to the current chunk. `key` is its encoded key, and `matched` is set if it matches.
     pub fn add<V>(&mut self, key: &[u8], accepted: &Accepted<V>, matched: Option<(K, M)>) {
         let is_omitted = match accepted.content {
-            Content::Tombstone => R::lacks(Flaw::ChunkOmitsTombstones),
-            Content::Value(_) => matched.is_none() && R::lacks(Flaw::ChunkOmitsMismatches),
+            Content::Tombstone => R::has_flaw(Flaw::ChunkOmitsTombstones),
+            Content::Value(_) => matched.is_none() && R::has_flaw(Flaw::ChunkOmitsMismatches),
         };
         if let Some(hash) = self.hash.as_mut().filter(|_| !is_omitted) {
             hash.update((key.len() as u64).to_le_bytes());
             hash.update(key);
-            if !R::lacks(Flaw::ChunkOmitsBallots) {
+            if !R::has_flaw(Flaw::ChunkOmitsBallots) {
                 hash.update(row_digest(accepted));
             }
         }

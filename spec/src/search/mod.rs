@@ -128,7 +128,7 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
             end: end.cloned(),
             matches: match agreed {
                 Some(chunk) => Some(chunk.matches.clone()),
-                None => R::lacks(Flaw::DisputedChunkSkipped).then(Vec::new),
+                None => R::has_flaw(Flaw::DisputedChunkSkipped).then(Vec::new),
             },
         };
         self.is_majority(|_| true)
@@ -161,7 +161,7 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
 
     fn is_agreed(&self, chunk: &Chunk<K, M>) -> bool {
         let is_equal = |other: &Chunk<K, M>| {
-            other.digest == chunk.digest && (other.end == chunk.end || R::lacks(Flaw::ChunkEndUnchecked))
+            other.digest == chunk.digest && (other.end == chunk.end || R::has_flaw(Flaw::ChunkEndUnchecked))
         };
         chunk.digest.is_some()
             && self.is_majority(|chunks| {
@@ -188,7 +188,7 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
             true => Vote::Yes,
             false => Vote::No,
         };
-        let quorum_reduction = usize::from(R::lacks(Flaw::SearchBelowQuorum));
+        let quorum_reduction = usize::from(R::has_flaw(Flaw::SearchBelowQuorum));
         self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }
 }

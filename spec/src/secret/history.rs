@@ -129,7 +129,7 @@ impl History {
     /// The history after a rotation to `secret`.
     pub fn successor<R: Rules>(&self, secret: Secret, membership: &Membership) -> History {
         let revoked: BTreeSet<NodeKey> = self.revoked.union(&membership.revoked).copied().collect();
-        let is_entitled = |key: &NodeKey| !revoked.contains(key) || R::lacks(Flaw::SecretSentToRevokedNode);
+        let is_entitled = |key: &NodeKey| !revoked.contains(key) || R::has_flaw(Flaw::SecretSentToRevokedNode);
         History {
             earlier: self.secrets().collect(),
             current: secret,
@@ -166,17 +166,17 @@ impl History {
         }
         let is_member = self.members.contains(peer);
         match proven.filter(|secret| self.generation_of(*secret).is_some()) {
-            None if is_member && R::lacks(Flaw::NodeKeyAdmitsAlone) => Admission::Update,
+            None if is_member && R::has_flaw(Flaw::NodeKeyAdmitsAlone) => Admission::Update,
             None => Admission::UnknownSecret,
             Some(secret) if secret == self.current => {
                 let needs_history = self.is_rotated() && !is_peer_rotated;
-                match needs_history && !R::lacks(Flaw::NewNodeServedWithoutHistory) {
+                match needs_history && !R::has_flaw(Flaw::NewNodeServedWithoutHistory) {
                     true => Admission::Update,
                     false => Admission::Serve,
                 }
             }
-            Some(_) if !is_member && !R::lacks(Flaw::EarlierSecretAdmitsAnyKey) => Admission::NotMember,
-            Some(_) if R::lacks(Flaw::LaggingMemberServed) => Admission::Serve,
+            Some(_) if !is_member && !R::has_flaw(Flaw::EarlierSecretAdmitsAnyKey) => Admission::NotMember,
+            Some(_) if R::has_flaw(Flaw::LaggingMemberServed) => Admission::Serve,
             Some(_) => Admission::Update,
         }
     }

@@ -78,7 +78,9 @@ impl Secrets {
     /// Replies to a request for a proposal. The node that a proposal revokes can still connect, and must not obtain it.
     pub fn disclose<R: Rules>(&self, id: SecretId, requester: &NodeKey) -> Disclosure {
         match self.proposals.iter().find(|proposal| proposal.current().id() == id) {
-            Some(proposal) if proposal.members().contains(requester) || R::lacks(Flaw::ProposalDisclosedToAnyNode) => {
+            Some(proposal)
+                if proposal.members().contains(requester) || R::has_flaw(Flaw::ProposalDisclosedToAnyNode) =>
+            {
                 Disclosure::Proposal(proposal.clone())
             }
             Some(_) => Disclosure::Withheld,
@@ -91,7 +93,7 @@ impl Secrets {
     pub fn switch<R: Rules>(&mut self, next: History) -> bool {
         let secret = next.current();
         let is_later = next.generation() > self.history.generation();
-        if is_later && (next.includes(&self.history) || R::lacks(Flaw::UnrelatedHistoryAdopted)) {
+        if is_later && (next.includes(&self.history) || R::has_flaw(Flaw::UnrelatedHistoryAdopted)) {
             self.history = next;
             self.proposals.clear();
         }

@@ -117,10 +117,10 @@ impl Rotation {
         let have_all_replied = self.members::<R>().iter().all(|member| replies.contains_key(member));
         self.step = match found {
             Some(proposal) => RotationStep::Switch(proposal.clone()),
-            None if is_withheld && !R::lacks(Flaw::WithheldProposalReplaced) => {
+            None if is_withheld && !R::has_flaw(Flaw::WithheldProposalReplaced) => {
                 RotationStep::Failed(RotationFailure::CoordinatorExcluded)
             }
-            None if !have_all_replied && !R::lacks(Flaw::UnreachableProposalReplaced) => {
+            None if !have_all_replied && !R::has_flaw(Flaw::UnreachableProposalReplaced) => {
                 RotationStep::Failed(RotationFailure::ProposalUnreachable)
             }
             None => {
@@ -135,9 +135,9 @@ impl Rotation {
         let proposal = self.proposal::<R>();
         let remaining = || storage_nodes.difference(proposal.revoked());
         let is_durable = remaining().filter(|node| holders.contains(*node)).count() >= majority(remaining().count());
-        self.step = if !is_durable && !R::lacks(Flaw::DecidedBeforeStored) {
+        self.step = if !is_durable && !R::has_flaw(Flaw::DecidedBeforeStored) {
             RotationStep::Failed(RotationFailure::TooFewHolders)
-        } else if R::lacks(Flaw::SwitchedWithoutDecision) {
+        } else if R::has_flaw(Flaw::SwitchedWithoutDecision) {
             RotationStep::Switch(proposal)
         } else {
             let expected = self.orphan;
@@ -156,7 +156,7 @@ impl Rotation {
     /// Takes the coordinator's history after a switch.
     pub fn on_switched<R: Rules>(&mut self, history: &History) {
         let is_own = matches!(&self.step, RotationStep::Switch(next) if next.current() == self.secret);
-        if history.generation_of(self.secret).is_some() || R::lacks(Flaw::EarlierRunTakenAsResult) {
+        if history.generation_of(self.secret).is_some() || R::has_flaw(Flaw::EarlierRunTakenAsResult) {
             self.step = RotationStep::Done;
         } else if is_own {
             self.step = RotationStep::Failed(RotationFailure::Conflict);

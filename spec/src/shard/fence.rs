@@ -33,7 +33,7 @@ pub struct Header {
     pub fence: Fence,
     /// The lowest [purge watermark](crate::tombstone) with which the shard may serve. It covers the tombstones that
     /// earlier shards purged.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The versioned [gate](crate::gate) that the shard must [adopt](GateState::adopted), so that it rejects
     /// unversioned requests.
     pub gate: GateState,
@@ -57,12 +57,12 @@ impl Fence {
 
     /// Whether a replica whose fence is `stored` must store this one before it serves the request that carries it.
     pub fn replaces<R: Rules>(&self, stored: Option<&Fence>) -> bool {
-        stored.is_none_or(|stored| stored.version < self.version) && !R::lacks(Flaw::FenceNotAdopted)
+        stored.is_none_or(|stored| stored.version < self.version) && !R::has_flaw(Flaw::FenceNotAdopted)
     }
 
     /// Whether a replica with this fence rejects a request that carries a fence of this version.
     pub fn rejects<R: Rules>(&self, request_version: u64) -> bool {
-        self.version > request_version && !R::lacks(Flaw::StaleMapServed)
+        self.version > request_version && !R::has_flaw(Flaw::StaleMapServed)
     }
 
     /// Whether a replica with this fence may report or purge the tombstone of a key, for a request that carries a fence
@@ -70,14 +70,14 @@ impl Fence {
     /// not copied. The destination would accept a late copy of the deleted value, because a copy ignores the purge
     /// watermark.
     pub fn allows_purge<R: Rules>(&self, request_version: u64, key: &[u8]) -> bool {
-        let is_current = self.version == request_version || R::lacks(Flaw::PurgeUnderOlderFence);
-        (is_current && self.stable.contains(key) && !self.is_frozen()) || R::lacks(Flaw::PurgesWhileMoving)
+        let is_current = self.version == request_version || R::has_flaw(Flaw::PurgeUnderOlderFence);
+        (is_current && self.stable.contains(key) && !self.is_frozen()) || R::has_flaw(Flaw::PurgesWhileMoving)
     }
 
     /// The keys whose rows the replica may remove without leaving tombstones. Keys below the shard's start are not
     /// among them, because they may be arriving under a newer fence.
     pub fn removable_keys<R: Rules>(&self) -> Option<KeySpan> {
-        let from = match R::lacks(Flaw::SourceRemovesEarly) {
+        let from = match R::has_flaw(Flaw::SourceRemovesEarly) {
             true => self.stable.to.clone(),
             false => self.end.clone(),
         };
@@ -90,7 +90,7 @@ impl From<Fence> for Header {
     fn from(fence: Fence) -> Self {
         Header {
             fence,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             gate: GateState::default(),
         }
     }

@@ -25,7 +25,7 @@ pub struct ShardMap {
     pub(super) shards: Vec<Shard>,
     pub(super) moving: Option<Move>,
     /// The highest [purge watermark](crate::tombstone) of any source so far.
-    pub(super) floor: Stamp,
+    pub(super) watermark: Stamp,
     /// The bucket's versioned [gate](crate::gate) at the last change.
     pub(super) gate: GateState,
 }
@@ -57,7 +57,7 @@ pub struct Route {
 impl Route {
     /// The key at which a scan must stop. The shard's rows beyond it may be stale.
     pub fn scan_end<R: Rules>(&self) -> Option<&RowKey> {
-        self.end.as_ref().filter(|_| !R::lacks(Flaw::ScanPassesShardEnd))
+        self.end.as_ref().filter(|_| !R::has_flaw(Flaw::ScanPassesShardEnd))
     }
 
     /// Whether requests for the key reach this shard.
@@ -80,7 +80,7 @@ impl ShardMap {
             version: 0,
             shards: alloc::vec![first],
             moving: None,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             gate: GateState::default(),
         }
     }
@@ -128,7 +128,7 @@ impl ShardMap {
             return Route { shard, joint, end };
         };
         let (shard, joint) = match moving.stage {
-            Stage::Copying if R::lacks(Flaw::DestinationServesWhileCopying) => (moving.destination, None),
+            Stage::Copying if R::has_flaw(Flaw::DestinationServesWhileCopying) => (moving.destination, None),
             Stage::Joint => (shard, Some(moving.destination)),
             Stage::Copying | Stage::Moved | Stage::Abandoned => return Route { shard, joint, end },
         };
@@ -147,7 +147,7 @@ impl ShardMap {
     /// map must have been read after the row, because the destination may have started to serve.
     pub fn repair_route<R: Rules>(&self, shard: ShardId, key: &[u8]) -> Option<Route> {
         let route = self.route::<R>(key);
-        if R::lacks(Flaw::RepairBypassesMap) {
+        if R::has_flaw(Flaw::RepairBypassesMap) {
             let joint = None;
             return Some(Route { shard, joint, ..route });
         }
@@ -179,10 +179,10 @@ impl ShardMap {
     /// The [`Header`] that requests to a shard carry.
     pub fn header<R: Rules>(&self, shard: ShardId) -> Header {
         let mut header = Header::from(self.fence(shard));
-        if !R::lacks(Flaw::FloorNotInherited) {
-            header.floor = self.floor;
+        if !R::has_flaw(Flaw::FloorNotInherited) {
+            header.watermark = self.watermark;
         }
-        if !R::lacks(Flaw::GateNotInherited) {
+        if !R::has_flaw(Flaw::GateNotInherited) {
             header.gate = self.gate;
         }
         header
@@ -214,8 +214,8 @@ pub const fn destination_member(node: NodeId) -> NodeId {
 
 /// The quorum of the joint stage: a quorum of the source, and one of the destination.
 pub fn joint_quorum<R: Rules>(source: &ReplicaSets, destination: &ReplicaSets) -> ReplicaSets {
-    let source = source.iter().filter(|_| !R::lacks(Flaw::JointSkipsSource));
-    let destination = destination.iter().filter(|_| !R::lacks(Flaw::JointSkipsDestination));
+    let source = source.iter().filter(|_| !R::has_flaw(Flaw::JointSkipsSource));
+    let destination = destination.iter().filter(|_| !R::has_flaw(Flaw::JointSkipsDestination));
     let destination = destination.map(|set| set.with_mapped_ids(destination_member));
     source.cloned().chain(destination).collect()
 }

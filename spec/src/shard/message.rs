@@ -11,12 +11,12 @@ use crate::register::Accepted;
 use crate::row::{Row, RowKey};
 use crate::stamp::Stamp;
 
-/// A request to a replica of a shard. Row keys contain the shard's ID. `Floor`, `Pull`, `Copy` and `IsClean` must carry
-/// a [header](super::Header), which has the sender's version of the shard map.
+/// A request to a replica of a shard. Row keys contain the shard's ID. `Watermark`, `Pull`, `Copy` and `IsClean` must
+/// carry a [header](super::Header), which has the sender's version of the shard map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Request {
     /// Requests the [purge watermark](crate::tombstone).
-    Floor,
+    Watermark,
     /// Requests a page of rows with their promises, without inline bodies.
     Pull {
         /// The first row key, inclusive.
@@ -48,8 +48,8 @@ pub enum Request {
 /// A replica's response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Response {
-    /// The purge watermark, in response to `Floor`.
-    Floor(Stamp),
+    /// The purge watermark, in response to `Watermark`.
+    Watermark(Stamp),
     /// A page of rows, in response to `Pull`.
     Pulled(Pulled<RowKey, Row>),
     /// One result for each row, in response to `Copy`.

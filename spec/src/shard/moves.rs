@@ -127,9 +127,9 @@ impl Stage {
     pub fn steps<R: Rules>(self) -> Vec<MoverStep> {
         use MoverStep::{AwaitRemoval, FenceDestination, FenceSource, Precopy, Transfer};
         match self {
-            Stage::Copying if R::lacks(Flaw::DestinationNotFenced) => alloc::vec![FenceSource, Precopy],
+            Stage::Copying if R::has_flaw(Flaw::DestinationNotFenced) => alloc::vec![FenceSource, Precopy],
             Stage::Copying => alloc::vec![FenceDestination, FenceSource, Precopy],
-            Stage::Joint if R::lacks(Flaw::SecondPassSkipped) => alloc::vec![FenceSource],
+            Stage::Joint if R::has_flaw(Flaw::SecondPassSkipped) => alloc::vec![FenceSource],
             Stage::Joint => alloc::vec![Transfer],
             Stage::Moved | Stage::Abandoned => alloc::vec![FenceDestination, FenceSource, AwaitRemoval],
         }
@@ -155,7 +155,7 @@ impl ShardMap {
     /// versioned [gate](crate::gate) is `gate`. The map of a bucket that is being deleted does not change, so the
     /// deletion knows all gates.
     pub fn changed<R: Rules>(&self, change: Change, state: &BucketState, gate: GateState) -> Result<Self, Rejected> {
-        if *state != BucketState::Active && !R::lacks(Flaw::MovesDuringDeletion) {
+        if *state != BucketState::Active && !R::has_flaw(Flaw::MovesDuringDeletion) {
             return Err(Rejected::Inactive);
         }
         let mut next = self.clone();
@@ -185,8 +185,8 @@ impl ShardMap {
                     overlap,
                 }
             }
-            (Change::Join(floor), Some(moving)) if moving.stage == Stage::Copying => {
-                next.floor = next.floor.max(floor);
+            (Change::Join(watermark), Some(moving)) if moving.stage == Stage::Copying => {
+                next.watermark = next.watermark.max(watermark);
                 let stage = Stage::Joint;
                 Move { stage, ..moving }
             }
@@ -224,7 +224,7 @@ impl ShardMap {
     pub fn can_abandon<R: Rules>(&self) -> bool {
         self.moving.as_ref().is_some_and(|moving| {
             let is_new = self.shards.iter().all(|shard| shard.id != moving.destination);
-            moving.stage == Stage::Copying && (is_new || R::lacks(Flaw::KeyReturnsToShard))
+            moving.stage == Stage::Copying && (is_new || R::has_flaw(Flaw::KeyReturnsToShard))
         })
     }
 

@@ -47,7 +47,7 @@ pub struct FrozenShard {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RebuildContext {
     /// The highest [purge watermark](crate::tombstone) of the shards.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// A stamp below all writes that followed the forced layout, if its date is known.
     pub forced: Option<Stamp>,
     /// The bucket's versioned [gate](crate::gate), which new shards need before they store a version.
@@ -141,11 +141,11 @@ impl ShardMap {
     /// `has_rival_rows` is the result of searching the keys of [`Self::rival_merge`].
     pub fn frozen<R: Rules>(&self, surviving: &[Fence], has_rival_rows: bool) -> Option<Vec<Fence>> {
         let is_contradicted = has_rival_rows || surviving.iter().any(|fence| self.is_contradicted_by(fence));
-        if !is_contradicted || R::lacks(Flaw::SurvivingFencesIgnored) {
+        if !is_contradicted || R::has_flaw(Flaw::SurvivingFencesIgnored) {
             return None;
         }
         let (era, mut fences) = (self.frozen_era(surviving.iter()), self.newest_fences(surviving));
-        if !R::lacks(Flaw::RebuildWithoutFreeze) {
+        if !R::has_flaw(Flaw::RebuildWithoutFreeze) {
             for fence in &mut fences {
                 fence.version = era + fence.sequence();
             }
@@ -164,13 +164,16 @@ impl ShardMap {
         let fences = frozen.iter().map(|shard| &shard.fence);
         let era = self.frozen_era(fences.clone());
         let newest = fences.map(Fence::sequence).fold(self.version % ERA, u64::max);
-        let (version, floor) = (era + ERA + newest + SKIPPED_VERSIONS, self.floor.max(context.floor));
+        let (version, watermark) = (
+            era + ERA + newest + SKIPPED_VERSIONS,
+            self.watermark.max(context.watermark),
+        );
         // Earlier releases acknowledged writes under a rolled-back map, and the watermark may have passed those since.
-        let cutoff = context.forced.map_or(floor, |forced| forced.min(floor));
+        let cutoff = context.forced.map_or(watermark, |forced| forced.min(watermark));
         let (mut shards, mut merges) = (Vec::new(), Vec::new());
         for range in ranges(frozen) {
             let is_usable =
-                |shard: &&FrozenShard| shard.lowest_unclaimed.is_none() || R::lacks(Flaw::UnclaimedRowsKept);
+                |shard: &&FrozenShard| shard.lowest_unclaimed.is_none() || R::has_flaw(Flaw::UnclaimedRowsKept);
             let destination = match range.claimant.filter(is_usable) {
                 Some(shard) => shard.fence.clone(),
                 None => Fence {
@@ -183,7 +186,7 @@ impl ShardMap {
             };
             let sources = frozen.iter().filter(|source| source.fence.shard != destination.shard);
             merges.extend(sources.filter_map(|source| {
-                let is_filtered = range.has_all_rows_of(source) && !R::lacks(Flaw::PurgedRowsMerged);
+                let is_filtered = range.has_all_rows_of(source) && !R::has_flaw(Flaw::PurgedRowsMerged);
                 Some(Merge {
                     keys: intersection(&source.stored_keys()?, &range.keys)?,
                     source: source.fence.clone(),
@@ -199,13 +202,13 @@ impl ShardMap {
                 created_ms: listed.map_or(context.now_ms, |shard| shard.created_ms),
             });
         }
-        merges.retain(|_| !R::lacks(Flaw::InterruptedMoveDropped));
+        merges.retain(|_| !R::has_flaw(Flaw::InterruptedMoveDropped));
         let map = ShardMap {
             bucket: self.bucket,
             version,
             shards,
             moving: None,
-            floor,
+            watermark,
             gate: if context.gate.ballot > self.gate.ballot {
                 context.gate
             } else {

@@ -66,7 +66,7 @@ fn rebuild(map: &ShardMap, frozen: &[Fence], filled: &[ShardId]) -> Rebuilt {
         is_damaged: false,
     };
     let context = RebuildContext {
-        floor: Stamp::ZERO,
+        watermark: Stamp::ZERO,
         forced: None,
         gate: GateState::default(),
         now_ms: 0,

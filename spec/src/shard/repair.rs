@@ -102,7 +102,7 @@ impl JointRepair {
 
     /// Handles an unstored vote from a member of the joint quorum.
     pub fn on_unstored<R: Rules>(&mut self, member: NodeId) -> UnstoredVote {
-        if !self.full.insert(member) || R::lacks(Flaw::UnstoredVoteCounts) {
+        if !self.full.insert(member) || R::has_flaw(Flaw::UnstoredVoteCounts) {
             return UnstoredVote::Count;
         }
         let (mut source, mut destination) = (self.source.clone(), self.destination.clone());

@@ -34,10 +34,10 @@ fn start(from: &str, destination: ShardId) -> Change {
 /// The map in each of the three stages of a move, and after the move has finished.
 fn stages(map: &ShardMap, from: &str, destination: ShardId) -> [ShardMap; 4] {
     let mut map = map.clone();
-    let floor = Stamp::new(7, 0);
+    let watermark = Stamp::new(7, 0);
     [
         start(from, destination),
-        Change::Join(floor),
+        Change::Join(watermark),
         Change::Commit(None),
         Change::Finish,
     ]
@@ -61,7 +61,7 @@ fn a_split_routes_the_upper_range_through_source_joint_and_destination() {
             .all(|route| route.shard == BUCKET && route.joint.is_none())
     );
     assert_eq!(routes(b"l").map(|route| route.end.is_some()), [false, true, true, true]);
-    assert_eq!(maps[1].header::<Sound>(SECOND).floor, Stamp::new(7, 0));
+    assert_eq!(maps[1].header::<Sound>(SECOND).watermark, Stamp::new(7, 0));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn only_rows_that_a_quorum_holds_without_a_higher_promise_are_copied() {
     let page = |rows: Vec<(u8, Cell<Row>)>| Pulled {
         rows,
         bound: None,
-        floor: Stamp::ZERO,
+        watermark: Stamp::ZERO,
     };
     let first = page(vec![(1, cell(1, 1)), (2, cell(1, 5)), (3, cell(2, 2))]);
     let mut pages = BTreeMap::from([(NodeId(1), first)]);

@@ -34,12 +34,12 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
     source: &ReplicaSets,
     pages: &BTreeMap<NodeId, Pulled<K, V>>,
 ) -> Option<TransferPage<K, V>> {
-    let quorum_reduction = usize::from(R::lacks(Flaw::TransferBelowQuorum));
+    let quorum_reduction = usize::from(R::has_flaw(Flaw::TransferBelowQuorum));
     if !is_quorum(source, quorum_reduction, |node| pages.contains_key(&node)) {
         return None;
     }
     let bounds = pages.values().map(|page| page.bound.clone());
-    let bound = match R::lacks(Flaw::TransferBeyondBound) {
+    let bound = match R::has_flaw(Flaw::TransferBeyondBound) {
         true => bounds.max_by_key(|bound| (bound.is_none(), bound.clone())).flatten(),
         false => bounds.flatten().min(),
     };
@@ -57,7 +57,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         let is_settled = |candidate: &&Cell<V>| {
             let agrees = |cell: &Cell<V>| {
                 value_id(cell) == value_id(candidate)
-                    && (!cell.has_open_promise() || R::lacks(Flaw::MoveIgnoresPromises))
+                    && (!cell.has_open_promise() || R::has_flaw(Flaw::MoveIgnoresPromises))
             };
             is_quorum(source, quorum_reduction, |node| {
                 cells.iter().any(|(from, cell)| *from == node && agrees(cell))
@@ -65,8 +65,9 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         };
         match cells.iter().map(|(_, cell)| *cell).find(is_settled) {
             Some(cell) => {
-                let is_copied =
-                    |accepted: &Accepted<V>| accepted.content.live().is_some() || !R::lacks(Flaw::TombstoneNotCopied);
+                let is_copied = |accepted: &Accepted<V>| {
+                    accepted.content.live().is_some() || !R::has_flaw(Flaw::TombstoneNotCopied)
+                };
                 copies.extend(
                     cell.accepted
                         .clone()
@@ -74,7 +75,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
                         .map(|accepted| (key.clone(), accepted)),
                 );
             }
-            None if R::lacks(Flaw::UnsettledRowSkipped) => {}
+            None if R::has_flaw(Flaw::UnsettledRowSkipped) => {}
             None => {
                 let above = cells.iter().map(|(_, cell)| cell.promised.max(cell.ballot())).max();
                 unsettled.push((key.clone(), above.unwrap_or_default()));
@@ -91,7 +92,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
 /// Whether enough replicas of the destination have reported, under one view, that they store a copied value or a newer
 /// one. Otherwise, the mover must settle the row.
 pub fn is_copied<R: Rules>(destination: &ReplicaSets, stores: impl Fn(NodeId) -> bool) -> bool {
-    is_quorum(destination, usize::from(R::lacks(Flaw::CopyBelowQuorum)), stores)
+    is_quorum(destination, usize::from(R::has_flaw(Flaw::CopyBelowQuorum)), stores)
 }
 
 /// Whether a replica of the destination may store a mover's copies. It entered the partition at the layout `entered`,
@@ -101,7 +102,7 @@ pub fn is_copied<R: Rules>(destination: &ReplicaSets, stores: impl Fn(NodeId) ->
 /// value whose tombstone was purged after the move. A replica that is new to the partition normally has that fence
 /// before it serves requests, but not if it started to serve under an earlier release.
 pub fn accepts_copies<R: Rules>(entered: LayoutVersion, synced: LayoutVersion) -> bool {
-    synced >= entered || R::lacks(Flaw::CopyBeforeSync)
+    synced >= entered || R::has_flaw(Flaw::CopyBeforeSync)
 }
 
 fn is_quorum(sets: &ReplicaSets, quorum_reduction: usize, counts: impl Fn(NodeId) -> bool) -> bool {

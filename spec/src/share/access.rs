@@ -20,14 +20,14 @@ impl ShareVotes {
     /// Starts to count the votes of `owners`, the owners in the newest layout. Returns `None` if the reference needs
     /// copies.
     pub fn new<R: Rules>(block: Block, owners: Vec<NodeId>, view: View, is_bucket_coded: bool) -> Option<Self> {
-        let suffice = (view.lo == view.hi || R::lacks(Flaw::SharesInTransition))
-            && (is_bucket_coded || R::lacks(Flaw::SharesForCopiesBucket));
+        let suffice = (view.lo == view.hi || R::has_flaw(Flaw::SharesInTransition))
+            && (is_bucket_coded || R::has_flaw(Flaw::SharesForCopiesBucket));
         suffice.then_some(ShareVotes { block, awaited: owners })
     }
 
     /// How the reply of an owner that has only its share counts in [`Placing`](crate::block::Placing).
     pub fn reply_of_share<R: Rules>() -> StoreReply {
-        match R::lacks(Flaw::ShareVotesAsCopy) {
+        match R::has_flaw(Flaw::ShareVotesAsCopy) {
             true => StoreReply::Both,
             false => StoreReply::NeedData,
         }
@@ -51,5 +51,5 @@ impl ShareVotes {
 /// conversion that follows. Once any owner has trimmed the block, all owners can supply their shares, so the second
 /// round succeeds.
 pub fn read_rounds<R: Rules>() -> usize {
-    if R::lacks(Flaw::ReadRacesWithTrim) { 1 } else { 2 }
+    if R::has_flaw(Flaw::ReadRacesWithTrim) { 1 } else { 2 }
 }

@@ -29,12 +29,12 @@ pub struct LocalBlock<'a, V> {
 
 /// Whether a conversion may start. `are_all_coded` is whether every reference that it lists is in a coded bucket.
 pub fn is_convertible<R: Rules>(layout: &Layout, are_all_coded: bool) -> bool {
-    layout.witness().is_some() || layout.code().is_some() && (are_all_coded || R::lacks(Flaw::TrimIgnoresBucket))
+    layout.witness().is_some() || layout.code().is_some() && (are_all_coded || R::has_flaw(Flaw::TrimIgnoresBucket))
 }
 
 /// In a transition, a majority of the older layout may depend on this copy.
 fn is_stable<R: Rules>(view: View) -> bool {
-    view.lo == view.hi || R::lacks(Flaw::TrimInTransition)
+    view.lo == view.hi || R::has_flaw(Flaw::TrimInTransition)
 }
 
 /// Whether an owner may persist its share, and confirm it for the `listed` references. `verified` are the pieces whose
@@ -42,7 +42,7 @@ fn is_stable<R: Rules>(view: View) -> bool {
 pub fn may_cut<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, listed: &[V], verified: Pieces) -> bool {
     // Without a reference, the garbage collector could delete the share although that version is alive.
     let has_references = listed.iter().all(|reference| local.references.contains(reference));
-    let usable = if R::lacks(Flaw::CutUnverified) {
+    let usable = if R::has_flaw(Flaw::CutUnverified) {
         local.stored
     } else {
         verified
@@ -50,7 +50,7 @@ pub fn may_cut<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, li
     local.view == view
         && is_stable::<R>(view)
         && !listed.is_empty()
-        && (has_references || R::lacks(Flaw::CutWithoutReference))
+        && (has_references || R::has_flaw(Flaw::CutWithoutReference))
         && usable.covers(local.share)
 }
 
@@ -82,11 +82,11 @@ impl<H: PartialEq> Confirmations<H> {
 
     /// Whether the owners may be requested to trim the block.
     pub fn may_trim<R: Rules>(&self) -> bool {
-        let needed = match R::lacks(Flaw::TrimOnMajority) {
+        let needed = match R::has_flaw(Flaw::TrimOnMajority) {
             true => majority(self.owners.len()),
             false => self.owners.len(),
         };
-        self.hashes.len() >= needed && (self.agree() || R::lacks(Flaw::TrimIgnoresHashes))
+        self.hashes.len() >= needed && (self.agree() || R::has_flaw(Flaw::TrimIgnoresHashes))
     }
 }
 
@@ -96,15 +96,15 @@ pub fn trimmed<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, li
     let is_current = local.view == view && is_stable::<R>(view);
     // Another reference may have been acknowledged because of this copy.
     let is_all_listed = local.references.iter().all(|reference| listed.contains(reference));
-    let may_trim = (is_current || R::lacks(Flaw::TrimIgnoresView))
-        && (is_all_listed || R::lacks(Flaw::TrimIgnoresNewReference))
-        && (local.stored.contains(local.share) || R::lacks(Flaw::TrimWithoutShare));
+    let may_trim = (is_current || R::has_flaw(Flaw::TrimIgnoresView))
+        && (is_all_listed || R::has_flaw(Flaw::TrimIgnoresNewReference))
+        && (local.stored.contains(local.share) || R::has_flaw(Flaw::TrimWithoutShare));
     may_trim.then(|| local.stored - local.share.into())
 }
 
 /// The fragments that a node may delete without consulting others, because it can compute them from its copy.
 pub fn redundant<R: Rules>(stored: Pieces, verified: Pieces) -> Pieces {
-    let usable = if R::lacks(Flaw::UnverifiedCopyReplacesShare) {
+    let usable = if R::has_flaw(Flaw::UnverifiedCopyReplacesShare) {
         stored
     } else {
         verified
@@ -117,7 +117,7 @@ pub fn redundant<R: Rules>(stored: Pieces, verified: Pieces) -> Pieces {
 
 /// The pieces that the garbage collector deletes when a block is [removable](crate::block::removable).
 pub fn collected<R: Rules>(stored: Pieces) -> Pieces {
-    match R::lacks(Flaw::DeleteKeepsFragments) {
+    match R::has_flaw(Flaw::DeleteKeepsFragments) {
         true => stored & Pieces::COPY,
         false => stored,
     }

@@ -7,13 +7,13 @@ use crate::quorum::NodeId;
 
 /// Whether a node with these pieces reports that it has the block's data, so that a new owner must obtain the block.
 pub fn is_source<R: Rules>(stored: Pieces) -> bool {
-    stored.has_copy() || !stored.is_empty() && !R::lacks(Flaw::SyncIgnoresFragments)
+    stored.has_copy() || !stored.is_empty() && !R::has_flaw(Flaw::SyncIgnoresFragments)
 }
 
 /// Whether a new owner has the data that it [needs](Share::needed) for a reference. It checks this under the block's
 /// lock, because a trim under the previous layout may be about to delete its copy.
 pub fn is_synced_with<R: Rules>(stored: Pieces, needed: Share) -> bool {
-    stored.covers(needed) || !stored.is_empty() && R::lacks(Flaw::SyncAcceptsAnyFragment)
+    stored.covers(needed) || !stored.is_empty() && R::has_flaw(Flaw::SyncAcceptsAnyFragment)
 }
 
 /// Whether the owners of a block partition are synced for the newest layout, which has shares, without copying data.
@@ -25,8 +25,8 @@ pub fn is_synced_with<R: Rules>(stored: Pieces, needed: Share) -> bool {
 pub fn may_skip_sync<R: Rules>(knowledge: &Knowledge, partition: Partition) -> bool {
     let view = knowledge.view(partition);
     let keeps_share = |earlier: Option<Share>, later: Share| match earlier {
-        Some(earlier) => Pieces::from(earlier).covers(later) || R::lacks(Flaw::SyncSkippedForNewShares),
-        None => R::lacks(Flaw::SyncSkippedForNewOwners),
+        Some(earlier) => Pieces::from(earlier).covers(later) || R::has_flaw(Flaw::SyncSkippedForNewShares),
+        None => R::has_flaw(Flaw::SyncSkippedForNewOwners),
     };
     let keeps_data = |(earlier, later): (&Layout, &Layout)| {
         let mut shares = later.shares(partition);
@@ -43,7 +43,7 @@ pub fn may_skip_sync<R: Rules>(knowledge: &Knowledge, partition: Partition) -> b
 /// Whether a sync may finish without a block of which some fragments remain. `found` are the pieces that a read has
 /// received, and `have_all_replied` is whether every owner that has not been declared lost has replied to it.
 pub fn is_lost<R: Rules>(found: Pieces, have_all_replied: bool) -> bool {
-    !found.decodes() && (have_all_replied || R::lacks(Flaw::FragmentsNotAwaited))
+    !found.decodes() && (have_all_replied || R::has_flaw(Flaw::FragmentsNotAwaited))
 }
 
 /// Whether the pieces that a read has `found` are the remains of a failed upload, so that a sync waits for further
@@ -79,7 +79,7 @@ pub fn must_wait_for_block<R: Rules>(
     let is_beyond_repair = found.is_some_and(|found| {
         is_lost::<R>(found, have_all_replied) || is_remnant::<R>(found, repliers != Repliers::Fewer)
     });
-    let is_promised = is_reported && !is_beyond_repair && !R::lacks(Flaw::ReportedBlockNotAwaited);
+    let is_promised = is_reported && !is_beyond_repair && !R::has_flaw(Flaw::ReportedBlockNotAwaited);
     // Data that no node of a majority has was never acknowledged, unless a disk has lost it. In that case a row uses the
     // block, and a silent node may still have it.
     is_promised || is_live && !have_all_replied
@@ -94,7 +94,7 @@ pub fn may_release<R: Rules>(stored: Pieces, found: Pieces) -> bool {
         Some(_) => Flaw::LastFragmentsReleased,
         None => Flaw::BlocksDroppedOnAnnouncement,
     };
-    stored.is_empty() || found.decodes() || R::lacks(flaw)
+    stored.is_empty() || found.decodes() || R::has_flaw(flaw)
 }
 
 /// Whether `me`, which is synced for the layout `synced`, may skip the references whose digests match those of its
@@ -110,5 +110,5 @@ pub fn may_compare_digests<R: Rules>(
         || knowledge
             .since(synced)
             .all(|layout| layout.share(me, partition) == newest)
-        || R::lacks(Flaw::DigestsHideChangedShare)
+        || R::has_flaw(Flaw::DigestsHideChangedShare)
 }

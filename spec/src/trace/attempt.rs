@@ -31,7 +31,7 @@ pub struct AttemptRun {
     /// The replicas under that view.
     pub sets: ReplicaSets,
     /// The kind of attempt and its arguments.
-    pub made: AttemptKind,
+    pub kind: AttemptKind,
     /// The events, in order. They can end at any point, because an attempt can be abandoned at any moment.
     pub events: Vec<Event>,
     /// The values that the record refers to.
@@ -83,7 +83,7 @@ pub enum AttemptKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event<T = ValueRef> {
     /// The attempt received this input and returned this action.
-    Told(Input<T>, Step<T, Outcome<T>>),
+    Stepped(Input<T>, Step<T, Outcome<T>>),
     /// The driver sent this request to this replica.
     Sent(NodeId, Request<T>),
 }
@@ -108,13 +108,13 @@ pub enum Outcome<T = ValueRef> {
     /// An inquiry found its version alive in this value.
     Alive(Accepted<T>),
     /// An inquiry was inconclusive.
-    Untold,
+    Undetermined,
 }
 
 /// An attempt that can be recorded.
 pub trait Traced: Attempt<Row> {
     /// The kind of the attempt and its arguments.
-    fn made(&self, values: &mut Values) -> AttemptKind;
+    fn kind(&self, values: &mut Values) -> AttemptKind;
     /// Converts an outcome to its recorded form.
     fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Self::Outcome, intern: &mut F) -> Outcome;
 }
@@ -130,7 +130,7 @@ impl AttemptRun {
 impl<A: Traced> Run<A> for AttemptRun {
     fn record(mut self, attempt: &A) -> Record {
         // The change of a conditional write may not be determined until the attempt ends.
-        self.made = attempt.made(&mut self.values);
+        self.kind = attempt.kind(&mut self.values);
         Record::Attempt(self)
     }
 }
@@ -138,14 +138,14 @@ impl<A: Traced> Run<A> for AttemptRun {
 impl<A: Traced> RecordsInput<A, Input<Row>> for AttemptRun {
     type Heard = Input;
 
-    fn hear(&mut self, input: &Input<Row>) -> Input {
+    fn receive(&mut self, input: &Input<Row>) -> Input {
         values::input(input, &mut |row| self.values.intern(row))
     }
 
     fn note(&mut self, recorded: Input, output: &Step<Row, A::Outcome>) {
         let mut intern = |row: &Row| self.values.intern(row);
         let output = values::step(output, &mut intern, |outcome, intern| A::outcome(outcome, intern));
-        self.events.push(Event::Told(recorded, output));
+        self.events.push(Event::Stepped(recorded, output));
     }
 }
 

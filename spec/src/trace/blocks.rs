@@ -133,7 +133,7 @@ impl<R: Rules> Run<Storing<R>> for StoreRun {
 impl<R: Rules> RecordsInput<Storing<R>, StoreEvent> for StoreRun {
     type Heard = StoreEvent;
 
-    fn hear(&mut self, event: &StoreEvent) -> StoreEvent {
+    fn receive(&mut self, event: &StoreEvent) -> StoreEvent {
         *event
     }
 
@@ -151,7 +151,7 @@ impl<R: Rules> Run<Placing<R>> for PlaceRun {
 impl<R: Rules> RecordsInput<Placing<R>, (NodeId, StoreReply)> for PlaceRun {
     type Heard = (NodeId, StoreReply);
 
-    fn hear(&mut self, reply: &(NodeId, StoreReply)) -> (NodeId, StoreReply) {
+    fn receive(&mut self, reply: &(NodeId, StoreReply)) -> (NodeId, StoreReply) {
         *reply
     }
 
@@ -177,7 +177,7 @@ impl<R: Rules> RecordsInput<Pulling<R>, (NodeId, Vec<PulledReference>)> for Pull
         references.len()
     }
 
-    fn hear(&mut self, (from, references): &(NodeId, Vec<PulledReference>)) -> Self::Heard {
+    fn receive(&mut self, (from, references): &(NodeId, Vec<PulledReference>)) -> Self::Heard {
         let condense =
             |PulledReference { reference, data }: &PulledReference| (reference.block, reference.version, *data);
         (*from, references.iter().map(condense).collect())
@@ -195,7 +195,7 @@ impl<R: Rules> RecordsInput<Pulling<R>, &BTreeSet<BlockName>> for PullRun {
         missing.len()
     }
 
-    fn hear(&mut self, missing: &&BTreeSet<BlockName>) -> Vec<BlockName> {
+    fn receive(&mut self, missing: &&BTreeSet<BlockName>) -> Vec<BlockName> {
         missing.iter().copied().collect()
     }
 

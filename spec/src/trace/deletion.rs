@@ -26,7 +26,7 @@ impl Run<Deletion> for DeletionRun {
 impl RecordsInput<Deletion, DeletionInput> for DeletionRun {
     type Heard = DeletionInput;
 
-    fn hear(&mut self, input: &DeletionInput) -> DeletionInput {
+    fn receive(&mut self, input: &DeletionInput) -> DeletionInput {
         *input
     }
 

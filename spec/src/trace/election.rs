@@ -50,13 +50,13 @@ impl<R: Rules> Run<Election<Layout, R>> for ElectionRun {
 impl<R: Rules> RecordsInput<Election<Layout, R>, Input<Layout>> for ElectionRun {
     type Heard = Input<Candidate>;
 
-    fn hear(&mut self, input: &Input<Layout>) -> Input<Candidate> {
+    fn receive(&mut self, input: &Input<Layout>) -> Input<Candidate> {
         values::input(input, &mut Candidate::of)
     }
 
     fn note(&mut self, recorded: Input<Candidate>, output: &Step<Layout, ConditionalOutcome<Layout>>) {
         let output = values::step(output, &mut Candidate::of, |outcome, _| elected(outcome, Candidate::of));
-        self.events.push(Event::Told(recorded, output));
+        self.events.push(Event::Stepped(recorded, output));
     }
 }
 

@@ -9,7 +9,7 @@
 //! one row that was purged, or one change to the node's knowledge of layouts. Inline bodies are omitted and represented
 //! by the digest in the row's metadata. Pages of rows omit their values entirely.
 //!
-//! A [`Run`] builds the record of one machine. Its [`hear`](RecordsInput::hear) method converts an input to the
+//! A [`Run`] builds the record of one machine. Its [`receive`](RecordsInput::receive) method converts an input to the
 //! recorded form, and [`note`](RecordsInput::note) appends that form with the machine's output.
 
 mod attempt;
@@ -47,7 +47,7 @@ pub use pages::{
     ListingEvent, ListingRun, Omitted, Shape, SyncEvent, SyncInput, SyncRun, listing_step, pulled, scanned, sync_reply,
     sync_step,
 };
-pub use purge::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedFloor, ReportStep};
+pub use purge::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedWatermark, ReportStep};
 pub use recorder::{Recorded, RecordsInput, Run, Sink};
 pub use replica::{Load, RecordedOperation, RecordingStore, ReplicaRecord, key_request};
 pub use scans::{PageOf, PageStep, Reading};
@@ -90,7 +90,7 @@ pub enum Record<S = RowStep> {
     /// The garbage collector decided from the reports which tombstones to purge.
     Judged(PurgeDecisionStep),
     /// A sync raised a replica's [purge watermark](crate::tombstone).
-    Raised(RaisedFloor),
+    Raised(RaisedWatermark),
     /// A coordinator listed a range of rows.
     Listing(ListingRun),
     /// A new owner of a partition synced its rows.
@@ -155,7 +155,7 @@ pub struct RowStep<K = RowKey, T = Values> {
     /// The row's state before the step.
     pub cell: Cell<ValueRef>,
     /// The partition's purge watermark.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The gate as it was stored.
     pub gate: GateState,
     /// The replica's clock.
@@ -228,7 +228,7 @@ impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
             key: context.key,
             gate_key: context.gate_key,
             cell: cell(&stored.cell, &mut intern),
-            floor: stored.floor,
+            watermark: stored.watermark,
             gate: stored.gate,
             now_us: context.now_us,
             skew_us: context.skew_us,

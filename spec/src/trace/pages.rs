@@ -74,7 +74,7 @@ pub struct ListingRun {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListingEvent {
     /// The request was sent to this replica.
-    Asked(NodeId),
+    Requested(NodeId),
     /// This replica replied, and the listing returned this step.
     Scanned(NodeId, Scanned<RowKey, Omitted>, ListingStep<RowKey, Omitted>),
     /// Later events are omitted, because the record would have too many rows.
@@ -96,7 +96,7 @@ pub struct SyncRun {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncEvent {
     /// The sync received this input and returned this action.
-    Told(SyncInput, SyncStep<RowKey, Omitted, Announcement>),
+    Stepped(SyncInput, SyncStep<RowKey, Omitted, Announcement>),
     /// Later events are omitted, because the record would have too many rows.
     LeftOut,
 }
@@ -121,7 +121,7 @@ impl<V: Shape, R: Rules> RecordsInput<Listing<RowKey, V, R>, (NodeId, Scanned<Ro
         reply.rows.len()
     }
 
-    fn hear(&mut self, (from, reply): &(NodeId, Scanned<RowKey, V>)) -> Self::Heard {
+    fn receive(&mut self, (from, reply): &(NodeId, Scanned<RowKey, V>)) -> Self::Heard {
         (*from, scanned(reply))
     }
 
@@ -149,7 +149,7 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
         1 + pulled.rows.len()
     }
 
-    fn hear(&mut self, input: &Input<RowKey, Row>) -> SyncInput {
+    fn receive(&mut self, input: &Input<RowKey, Row>) -> SyncInput {
         match input {
             Input::Start => Input::Start,
             Input::Pulled(round, from, page) => Input::Pulled(*round, *from, pulled(page)),
@@ -157,7 +157,7 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
             Input::Copied(blocked) => Input::Copied(blocked.clone()),
             Input::Again(stamp) => Input::Again(*stamp),
             Input::Reply(round, from, reply) => Input::Reply(*round, *from, sync_reply(reply)),
-            Input::Patience => Input::Patience,
+            Input::StragglerTimeout => Input::StragglerTimeout,
             Input::Gated(row) => Input::Gated(*row),
             Input::Rerouted => Input::Rerouted,
             Input::Unstored(round, from, reply) => Input::Unstored(*round, *from, sync_reply(reply)),
@@ -167,7 +167,7 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
 
     fn note(&mut self, recorded: SyncInput, output: &SyncStep<RowKey, Row>) {
         self.events
-            .push(SyncEvent::Told(recorded, sync_step(output, Omitted::of)));
+            .push(SyncEvent::Stepped(recorded, sync_step(output, Omitted::of)));
     }
 }
 
@@ -233,7 +233,7 @@ pub fn pulled(original: &Pulled<RowKey, Row>) -> Pulled<RowKey, Omitted> {
     Pulled {
         rows: original.rows.iter().map(row).collect(),
         bound: original.bound.clone(),
-        floor: original.floor,
+        watermark: original.watermark,
     }
 }
 
@@ -253,7 +253,7 @@ pub fn sync_step<V: Value>(
             round: *round,
             from: from.clone(),
         },
-        SyncStep::Raise(floor) => SyncStep::Raise(*floor),
+        SyncStep::Raise(watermark) => SyncStep::Raise(*watermark),
         SyncStep::Copy(rows) => {
             let row = |(key, stored): &(RowKey, Accepted<V>)| (key.clone(), accepted(stored, &mut replace));
             SyncStep::Copy(rows.iter().map(row).collect())
@@ -305,7 +305,7 @@ mod tests {
             gate: Default::default(),
         };
         let (input, expected) = ((NodeId(1), reply.clone()), scanned(&reply));
-        let recorded = RecordsInput::<Listing<RowKey, Row, Sound>, _>::hear(&mut run, &input);
+        let recorded = RecordsInput::<Listing<RowKey, Row, Sound>, _>::receive(&mut run, &input);
         let step = listing.on_scanned(input.0, input.1);
         RecordsInput::<Listing<RowKey, Row, Sound>, _>::note(&mut run, recorded, &step);
         assert_eq!(

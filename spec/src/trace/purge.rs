@@ -92,20 +92,20 @@ pub struct PurgedRow {
     /// The ballot of the tombstone.
     pub tombstone: Stamp,
     /// The partition's purge watermark after the purge.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The log position at which the change was written.
     pub position: u64,
 }
 
 /// The record of a sync raising the purge watermark to that of its sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RaisedFloor {
+pub struct RaisedWatermark {
     /// The partition.
     pub partition: Partition,
     /// The layout at which the node entered the partition.
     pub entered: LayoutVersion,
     /// The new purge watermark.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The log position at which the change was written.
     pub position: u64,
 }

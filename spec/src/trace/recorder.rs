@@ -33,7 +33,7 @@ pub trait RecordsInput<M: Machine<I>, I>: Run<M> {
         0
     }
     /// Converts an input to its recorded form. It is called first, because the machine consumes the input.
-    fn hear(&mut self, input: &I) -> Self::Heard;
+    fn receive(&mut self, input: &I) -> Self::Heard;
     /// Appends a converted input and the machine's output for it.
     fn note(&mut self, recorded: Self::Heard, output: &M::Step);
 }
@@ -67,7 +67,7 @@ impl<'a, M, R: Run<M>, S: Sink> Recorded<'a, M, R, S> {
         M: Machine<I>,
         R: RecordsInput<M, I>,
     {
-        let recorded = self.current_record(|| R::rows(&input)).map(|run| run.hear(&input));
+        let recorded = self.current_record(|| R::rows(&input)).map(|run| run.receive(&input));
         let output = self.machine.on(input);
         if let Some((recorded, log)) = recorded.zip(self.log.as_mut()) {
             log.run.note(recorded, &output);

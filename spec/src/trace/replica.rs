@@ -70,8 +70,8 @@ pub enum RecordedOperation {
 pub enum Load {
     /// [`Store::openness`].
     Openness(Loaded<Openness>),
-    /// [`Store::floor`].
-    Floor(Loaded<Stamp>),
+    /// [`Store::watermark`].
+    Watermark(Loaded<Stamp>),
     /// [`Store::fence`].
     Fence(ShardId, Loaded<Option<Fence>>),
     /// [`Store::gate`].
@@ -130,9 +130,9 @@ impl<'a, S: Store<Value = Row, Payload = Object>> RecordingStore<'a, S> {
     ) -> Option<ReplicaRecord> {
         let (loads, _) = self.log.as_ref()?;
         let is_missing = |load: &Load| matches!(load, Load::Row(_, _, Ok(cell)) if cell.accepted.is_none());
-        if loads.iter().any(is_missing) && !loads.iter().any(|load| matches!(load, Load::Floor(_))) {
+        if loads.iter().any(is_missing) && !loads.iter().any(|load| matches!(load, Load::Watermark(_))) {
             // A replay needs the purge watermark to distinguish a purged row from a lost one.
-            let _ = self.floor();
+            let _ = self.watermark();
         }
         let (mut loads, mut values) = self.log?;
         if let (Operation::Report(_), Some(ledger)) = (&request.operation, self.store.ledger()) {
@@ -196,9 +196,9 @@ impl<S: Store<Value = Row, Payload = Object>> Store for RecordingStore<'_, S> {
         self.logged(loaded, |loaded, _| Load::Openness(*loaded))
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        let loaded = self.store.floor();
-        self.logged(loaded, |loaded, _| Load::Floor(*loaded))
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        let loaded = self.store.watermark();
+        self.logged(loaded, |loaded, _| Load::Watermark(*loaded))
     }
 
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>> {

@@ -60,7 +60,7 @@ pub enum PageOf {
         /// The requested part of the partition.
         extent: Extent,
         /// The partition's [purge watermark](crate::tombstone).
-        floor: Stamp,
+        watermark: Stamp,
     },
 }
 

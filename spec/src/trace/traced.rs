@@ -1,6 +1,6 @@
 //! How each kind of [attempt](crate::register::Attempt) is recorded in a [trace](super).
 //!
-//! `made` returns the arguments from which a replay recreates the attempt. `intern` replaces a row with a reference
+//! `kind` returns the arguments from which a replay recreates the attempt. `intern` replaces a row with a reference
 //! into the record's [`Values`].
 
 use super::{AttemptKind, Guarded, Outcome, Traced, ValueRef, Values, values};
@@ -12,7 +12,7 @@ use crate::register::{
 use crate::row::Row;
 
 impl<R: Rules> Traced for Read<Row, R> {
-    fn made(&self, _: &mut Values) -> AttemptKind {
+    fn kind(&self, _: &mut Values) -> AttemptKind {
         AttemptKind::Read { fetch: self.fetch }
     }
 
@@ -22,13 +22,13 @@ impl<R: Rules> Traced for Read<Row, R> {
                 ReadOutcome::Found(found.as_ref().map(|found| values::accepted(found, intern)))
             }
             ReadOutcome::Gated => ReadOutcome::Gated,
-            ReadOutcome::Unreached => ReadOutcome::Unreached,
+            ReadOutcome::NoQuorum => ReadOutcome::NoQuorum,
         })
     }
 }
 
 impl<R: Rules> Traced for Write<Row, R> {
-    fn made(&self, values: &mut Values) -> AttemptKind {
+    fn kind(&self, values: &mut Values) -> AttemptKind {
         AttemptKind::Write {
             mode: self.mode,
             op: self.op,
@@ -44,7 +44,7 @@ impl<R: Rules> Traced for Write<Row, R> {
 
 impl<R: Rules> Traced for Settle<Row, R> {
     /// Only a standalone attempt is recorded this way, so its rounds are numbered from one.
-    fn made(&self, _: &mut Values) -> AttemptKind {
+    fn kind(&self, _: &mut Values) -> AttemptKind {
         AttemptKind::Settle
     }
 
@@ -52,13 +52,13 @@ impl<R: Rules> Traced for Settle<Row, R> {
         Outcome::Settle(match outcome {
             SettleOutcome::Settled(value) => SettleOutcome::Settled(values::accepted(value, intern)),
             SettleOutcome::Gated => SettleOutcome::Gated,
-            SettleOutcome::Unreached => SettleOutcome::Unreached,
+            SettleOutcome::NoQuorum => SettleOutcome::NoQuorum,
         })
     }
 }
 
 impl<C: Change<Row> + Guarded, R: Rules> Traced for Conditional<Row, C, R> {
-    fn made(&self, values: &mut Values) -> AttemptKind {
+    fn kind(&self, values: &mut Values) -> AttemptKind {
         let mut intern = |row: &Row| values.intern(row);
         let swap = self.change.swap();
         AttemptKind::Conditional {
@@ -74,7 +74,7 @@ impl<C: Change<Row> + Guarded, R: Rules> Traced for Conditional<Row, C, R> {
 }
 
 impl<R: Rules> Traced for Inquiry<Row, R> {
-    fn made(&self, _: &mut Values) -> AttemptKind {
+    fn kind(&self, _: &mut Values) -> AttemptKind {
         let InquirySubject { owner, version, until } = self.subject.clone();
         AttemptKind::Inquiry { owner, version, until }
     }
@@ -83,7 +83,7 @@ impl<R: Rules> Traced for Inquiry<Row, R> {
         match outcome {
             Finding::Dead(_) => Outcome::Dead,
             Finding::Alive(value) => Outcome::Alive(values::accepted(value, intern)),
-            Finding::Unreached => Outcome::Untold,
+            Finding::NoQuorum => Outcome::Undetermined,
         }
     }
 }

@@ -137,10 +137,10 @@ pub fn reply<'a, V, W>(original: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -
         Reply::Accept => Reply::Accept,
         Reply::Promise {
             accepted: stored,
-            floor,
+            watermark,
         } => Reply::Promise {
             accepted: stored.as_ref().map(|stored| accepted(stored, replace)),
-            floor: *floor,
+            watermark: *watermark,
         },
         Reply::Nack { seen } => Reply::Nack { seen: *seen },
         Reply::Gated => Reply::Gated,
@@ -154,7 +154,7 @@ pub fn input<'a, V, W>(original: &'a Input<V>, replace: &mut impl FnMut(&'a V) -
         Input::Start(stamp) => Input::Start(*stamp),
         Input::Again(stamp) => Input::Again(*stamp),
         Input::Reply(round, from, response) => Input::Reply(*round, *from, reply(response, replace)),
-        Input::Patience => Input::Patience,
+        Input::StragglerTimeout => Input::StragglerTimeout,
         Input::View(sets) => Input::View(sets.clone()),
         Input::Deadline => Input::Deadline,
     }
@@ -172,7 +172,7 @@ pub fn conditional<'a, V, W>(
         }
         ConditionalOutcome::Gated => ConditionalOutcome::Gated,
         ConditionalOutcome::Unknown => ConditionalOutcome::Unknown,
-        ConditionalOutcome::Unreached => ConditionalOutcome::Unreached,
+        ConditionalOutcome::NoQuorum => ConditionalOutcome::NoQuorum,
     }
 }
 

@@ -24,20 +24,20 @@ pub struct IdlePeriods {
 impl IdlePeriods {
     /// Whether a part that starts now must renew an upload's row that was written at `row_us`.
     pub fn needs_renewal<R: Rules>(self, now_us: u64, row_us: u64) -> bool {
-        now_us.saturating_sub(row_us) > self.idle_us / 2 && !R::lacks(Flaw::PartDoesNotRenewUpload)
+        now_us.saturating_sub(row_us) > self.idle_us / 2 && !R::has_flaw(Flaw::PartDoesNotRenewUpload)
     }
 
     /// Whether an upload has expired, given the times at which its row and its newest part were written. The time must
     /// be read first, then the row, and then the parts.
     pub fn has_expired<R: Rules>(self, now_us: u64, row_us: u64, part_us: u64) -> bool {
         let age_us = |since_us: u64| now_us.saturating_sub(since_us);
-        let skew_us = match R::lacks(Flaw::IdleExpiryIgnoresSkew) {
+        let skew_us = match R::has_flaw(Flaw::IdleExpiryIgnoresSkew) {
             true => 0,
             false => self.skew_us.saturating_mul(SKEWS),
         };
         let in_flight_us = (self.idle_us / 2).saturating_add(self.part_us).saturating_add(skew_us);
         age_us(row_us) > self.idle_us
-            && (age_us(part_us) > self.idle_us || R::lacks(Flaw::IdleExpiryIgnoresParts))
-            && (age_us(row_us) > in_flight_us || R::lacks(Flaw::IdleExpiryIgnoresPartsInFlight))
+            && (age_us(part_us) > self.idle_us || R::has_flaw(Flaw::IdleExpiryIgnoresParts))
+            && (age_us(row_us) > in_flight_us || R::has_flaw(Flaw::IdleExpiryIgnoresPartsInFlight))
     }
 }

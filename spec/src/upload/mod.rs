@@ -71,7 +71,7 @@ impl Upload {
 
     /// Decides on a request to complete the upload. `digest` identifies the parts that the request lists.
     pub fn completion_step<R: Rules>(&self, digest: [u8; 32]) -> CompletionStep {
-        let is_retry = |earlier: &Completion| earlier.asked == digest || R::lacks(Flaw::CompletionIgnoresParts);
+        let is_retry = |earlier: &Completion| earlier.asked == digest || R::has_flaw(Flaw::CompletionIgnoresParts);
         match &self.state {
             UploadState::Open => CompletionStep::Start,
             UploadState::Completing(earlier) if is_retry(earlier) => CompletionStep::TakeOver(earlier.clone()),
@@ -84,7 +84,7 @@ impl Upload {
     /// The stamp that the next claim must exceed, so that the write of an earlier claim cannot supersede its own.
     pub fn last_claim<R: Rules>(&self) -> Stamp {
         match &self.state {
-            UploadState::Completing(earlier) if !R::lacks(Flaw::TakeoverBelowClaim) => earlier.stamp,
+            UploadState::Completing(earlier) if !R::has_flaw(Flaw::TakeoverBelowClaim) => earlier.stamp,
             UploadState::Completing(_) | UploadState::Open | UploadState::Completed(_) | UploadState::Aborted => {
                 Stamp::ZERO
             }
@@ -94,7 +94,7 @@ impl Upload {
     /// Raises the upload's deadline for a claim under `stamp`, and returns the new deadline. The deadline never
     /// decreases, because clocks differ and an earlier request may only be stalled.
     pub fn extend_deadline<R: Rules>(&mut self, stamp: Stamp, valid_us: u64) -> u64 {
-        if !R::lacks(Flaw::ClaimKeepsDeadline) || self.until == 0 {
+        if !R::has_flaw(Flaw::ClaimKeepsDeadline) || self.until == 0 {
             self.until = self.until.max(stamp.time.saturating_add(valid_us));
         }
         self.until
@@ -103,13 +103,13 @@ impl Upload {
     /// Whether a request that claims this row opens the upload again if its condition fails. After a takeover, the
     /// earlier request can still write the object, so the upload stays claimed.
     pub fn reopens_after_rejection<R: Rules>(&self) -> bool {
-        self.state == UploadState::Open || R::lacks(Flaw::RejectedTakeoverReopens)
+        self.state == UploadState::Open || R::has_flaw(Flaw::RejectedTakeoverReopens)
     }
 
     /// Decides on a request to abort the upload.
     pub fn abort_step<R: Rules>(&self) -> AbortStep {
         match &self.state {
-            UploadState::Completing(completion) if !R::lacks(Flaw::AbortWithoutFence) => {
+            UploadState::Completing(completion) if !R::has_flaw(Flaw::AbortWithoutFence) => {
                 AbortStep::Fence(completion.clone())
             }
             UploadState::Open | UploadState::Completing(_) => AbortStep::Abort,
@@ -132,10 +132,10 @@ impl Upload {
     /// if none of them can ever hold it again.
     pub fn written_rows<R: Rules>(&self, address: &Address) -> Vec<Address> {
         let mut rows = self.owners(address);
-        if rows.len() > 1 && R::lacks(Flaw::UploadLogUnchecked) {
+        if rows.len() > 1 && R::has_flaw(Flaw::UploadLogUnchecked) {
             rows.remove(0);
         }
-        if R::lacks(Flaw::UploadObjectRowUnchecked) {
+        if R::has_flaw(Flaw::UploadObjectRowUnchecked) {
             rows.truncate(1);
         }
         rows
@@ -146,7 +146,7 @@ impl Upload {
 /// records the upload as completed, because no other request may be left to record that.
 pub fn state_after_fence<R: Rules>(completion: Completion, outcome: FenceOutcome) -> UploadState {
     match outcome {
-        FenceOutcome::Written if !R::lacks(Flaw::WrittenUploadAborted) => UploadState::Completed(completion),
+        FenceOutcome::Written if !R::has_flaw(Flaw::WrittenUploadAborted) => UploadState::Completed(completion),
         FenceOutcome::Written | FenceOutcome::Void => UploadState::Aborted,
     }
 }
@@ -158,7 +158,14 @@ pub fn next_sequence(earlier: impl Iterator<Item = u32>) -> u32 {
 
 /// Orders the parts that have one part number; the greatest takes precedence. Of two concurrent parts, either may win.
 pub fn precedence<R: Rules>(sequence: u32, op: OpId) -> (u32, OpId) {
-    (if R::lacks(Flaw::PartsOrderedById) { 0 } else { sequence }, op)
+    (
+        if R::has_flaw(Flaw::PartsOrderedById) {
+            0
+        } else {
+            sequence
+        },
+        op,
+    )
 }
 
 #[cfg(test)]

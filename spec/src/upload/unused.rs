@@ -17,7 +17,7 @@ impl Upload {
     pub fn final_manifest<R: Rules>(&self) -> Option<&PageRef> {
         let completion = match &self.state {
             UploadState::Completed(completion) => completion,
-            UploadState::Completing(completion) if R::lacks(Flaw::ClaimedPartsTakenForFinal) => completion,
+            UploadState::Completing(completion) if R::has_flaw(Flaw::ClaimedPartsTakenForFinal) => completion,
             UploadState::Open | UploadState::Completing(_) | UploadState::Aborted => return None,
         };
         match &completion.object.body {
@@ -35,7 +35,7 @@ impl UsedParts {
         for page in pages {
             match page {
                 Some(Manifest::Parts(parts)) => used.extend(parts.into_iter().map(|part| part.part.key)),
-                None if R::lacks(Flaw::MissingPageListsNoParts) => {}
+                None if R::has_flaw(Flaw::MissingPageListsNoParts) => {}
                 Some(Manifest::Blocks(_)) | None => return None,
             }
         }
@@ -52,5 +52,5 @@ impl UsedParts {
 /// rows of its key, which were read after the upload's row.
 pub fn is_sole_manifest<R: Rules>(manifest: &PageRef, stored: &[Object]) -> bool {
     let has_manifest = |object: &Object| matches!(&object.body, Body::Paged(other) if other == manifest);
-    stored.iter().all(has_manifest) || R::lacks(Flaw::OtherManifestIgnored)
+    stored.iter().all(has_manifest) || R::has_flaw(Flaw::OtherManifestIgnored)
 }

@@ -55,19 +55,19 @@ impl Protection {
 
     /// Whether a reader must seal the value that `op` wrote before returning it.
     pub fn needs_seal<R: Rules>(self, op: OpId) -> bool {
-        self.postdates(op) && !R::lacks(Flaw::AnnotationReadUnsealed)
+        self.postdates(op) && !R::has_flaw(Flaw::AnnotationReadUnsealed)
     }
 
     /// Decides whether the value that `op` wrote can be replaced or deleted. The time is that of the coordinator, whose
     /// clock can be ahead by `skew_ms` before the replicas reject its writes.
     pub fn check_replacement<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
-        let earliest_ms = match R::lacks(Flaw::AnnotationLockTrustsClock) {
+        let earliest_ms = match R::has_flaw(Flaw::AnnotationLockTrustsClock) {
             true => now_ms,
             false => now_ms.saturating_sub(skew_ms),
         };
         if self.lock.permits_deletion(earliest_ms, bypass) {
             Verdict::Allow
-        } else if self.postdates(op) && !R::lacks(Flaw::AnnotationDenialUnsealed) {
+        } else if self.postdates(op) && !R::has_flaw(Flaw::AnnotationDenialUnsealed) {
             // A denial reveals that the annotation exists, so the value must be sealed first.
             Verdict::Seal
         } else {
@@ -88,15 +88,15 @@ impl Protection {
 
 /// Whether a writer that has found an annotation must read the version again before it checks the lock.
 pub fn rereads_lock<R: Rules>() -> bool {
-    !R::lacks(Flaw::LockReadBeforeAnnotation)
+    !R::has_flaw(Flaw::LockReadBeforeAnnotation)
 }
 
 /// The guard of a write to an annotation. `read_op` is the operation ID of the live value that the writer read, if
 /// there was one.
 pub fn guard<R: Rules>(read_op: Option<OpId>) -> Guard {
     match read_op {
-        _ if R::lacks(Flaw::AnnotationWriteUnguarded) => Guard::Object(Condition::default()),
-        Some(op) => Guard::MadeBy(op),
+        _ if R::has_flaw(Flaw::AnnotationWriteUnguarded) => Guard::Object(Condition::default()),
+        Some(op) => Guard::WrittenBy(op),
         None => Guard::Absent,
     }
 }

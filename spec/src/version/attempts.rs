@@ -64,7 +64,7 @@ impl AttemptLog {
     /// The compare-and-swap that appends `new` to the log as it was read, or creates the log.
     pub fn appending(read: Option<&Accepted<Row>>, object: row::VersionId, new: &[Attempt]) -> Swap {
         let (guard, mut attempts) = match read.and_then(|read| Some((read.op, read.content.live()?.attempt_log()?))) {
-            Some((op, log)) => (Guard::MadeBy(op), log.attempts.clone()),
+            Some((op, log)) => (Guard::WrittenBy(op), log.attempts.clone()),
             None => (Guard::Absent, Vec::new()),
         };
         attempts.extend_from_slice(new);
@@ -74,7 +74,7 @@ impl AttemptLog {
 
     /// The inquiries that must all find the object dead before the log at `address` is removed.
     pub fn inquiries<R: Rules>(&self, address: &Address) -> Vec<AttemptInquiry> {
-        let skipped = match R::lacks(Flaw::OnlyLastAttemptExamined) {
+        let skipped = match R::has_flaw(Flaw::OnlyLastAttemptExamined) {
             true => self.attempts.len().saturating_sub(1),
             false => 0,
         };
@@ -93,9 +93,9 @@ impl AttemptLog {
             let mut subjects = proofs.iter().map(Dead::subject);
             subjects.any(|dead| dead.owner == inquiry.row && dead.version == log.object && dead.until >= inquiry.until)
         };
-        let guard = match R::lacks(Flaw::ChangedLogRemoved) {
+        let guard = match R::has_flaw(Flaw::ChangedLogRemoved) {
             true => Guard::Object(row::Condition::default()),
-            false => Guard::MadeBy(read.op),
+            false => Guard::WrittenBy(read.op),
         };
         let content = Content::Tombstone;
         let all_dead = log.inquiries::<R>(address).iter().all(is_proved);
@@ -109,7 +109,7 @@ impl AttemptLog {
 /// A writer that shares the object has verified its source on a quorum with versioned gates. Any later proof of the
 /// source's death includes a reply from one of those replicas, so buckets without versioning never need the extra read.
 pub fn must_read_log<R: Rules>(gate: Gate) -> bool {
-    gate.is_versioned() && !R::lacks(Flaw::SharedLegacyObjectCollected)
+    gate.is_versioned() && !R::has_flaw(Flaw::SharedLegacyObjectCollected)
 }
 
 /// The origin of the blocks that a version stores.
@@ -154,10 +154,10 @@ impl Recording {
 
     /// The next step.
     pub fn step<R: Rules>(&self) -> RecordingStep {
-        if !self.is_appended && !R::lacks(Flaw::AttemptSentUnlogged) {
+        if !self.is_appended && !R::has_flaw(Flaw::AttemptSentUnlogged) {
             return RecordingStep::Append;
         }
-        if self.ownership == Ownership::Own || R::lacks(Flaw::SharedSourceUnverified) {
+        if self.ownership == Ownership::Own || R::has_flaw(Flaw::SharedSourceUnverified) {
             return RecordingStep::Send;
         }
         match self.is_source_live {

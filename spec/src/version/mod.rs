@@ -107,7 +107,7 @@
 //! | `CurrentRowBelowVersion` | A later PUT is ordered before the current version. |
 //! | `MissingRowPromisedBelowCurrent`, `NullRowPromisedBelowCurrent` | A delayed PUT that is ordered before a deletion of the null version survives that deletion. |
 //! | `LockUsesLatestClock` | One fast clock ends a retention period early. |
-//! | `SettleNeedsVersionRow` | A new owner cannot settle a current row whose version is below its floor, and never finishes its sync. |
+//! | `SettleNeedsVersionRow` | A new owner cannot settle a current row whose version is below its watermark, and never finishes its sync. |
 //! | `SettledProposalActivated` | A listing omits a proposal that was settled without its row, and that is later acknowledged in an older position. |
 //! | `StaleCopyUnreported` | GET returns a lock or a payload whose change was acknowledged. |
 //! | `CopyIgnoresRevision` | GET returns the values that an incomplete change restores, and a later GET returns those that it replaces. |

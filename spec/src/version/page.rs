@@ -33,7 +33,7 @@ pub struct CurrentPage<V = Summary> {
 
 /// Adds the keys on which any replica of the quorum reported disagreement to the suspects of a merged page.
 pub fn suspect_disagreeing<V, R: Rules>(page: &mut Page<RowKey, V>, disagreeing: BTreeSet<RowKey>) {
-    if R::lacks(Flaw::DeletedVersionUnreported) {
+    if R::has_flaw(Flaw::DeletedVersionUnreported) {
         return;
     }
     let mut suspects = disagreeing;
@@ -86,7 +86,7 @@ pub fn merge_snapshots<P: Value, R: Rules>(
     let replicas = pages.len();
     let mut keys: BTreeMap<RowKey, Vec<Snapshot<P>>> = BTreeMap::new();
     for (key, snapshot) in pages.into_iter().flat_map(|page| page.keys) {
-        if bound.as_ref().is_none_or(|bound| key < *bound) || R::lacks(Flaw::MergeBeyondBound) {
+        if bound.as_ref().is_none_or(|bound| key < *bound) || R::has_flaw(Flaw::MergeBeyondBound) {
             keys.entry(key).or_default().push(snapshot);
         }
     }
@@ -122,7 +122,7 @@ pub fn list_unreadable<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window: Wi
     let version = |id: &VersionId| {
         let rows = || snapshots.iter().map(|snapshot| snapshot.versions.get(id));
         let known = rows().find_map(version_in);
-        let is_confirmed = rows().all(|row| version_in(row) == known) || R::lacks(Flaw::UnconfirmedVersionListed);
+        let is_confirmed = rows().all(|row| version_in(row) == known) || R::has_flaw(Flaw::UnconfirmedVersionListed);
         if let Some(known) = known.filter(|known| is_confirmed && known.is_live()) {
             return Some(known.clone());
         }

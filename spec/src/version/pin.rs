@@ -49,7 +49,7 @@ impl Clause {
         match self {
             Clause::None | Clause::Pin => true,
             Clause::IfUnpinned => {
-                let is_null = version.id == VersionId::Null && !R::lacks(Flaw::ReplacedNullLosesPin);
+                let is_null = version.id == VersionId::Null && !R::has_flaw(Flaw::ReplacedNullLosesPin);
                 version.is_legacy() || !(is_null || version.revision & PINNED != 0)
             }
             Clause::IfUnchanged(stamp, revision) => (version.stamp, version.revision) == (stamp, revision),
@@ -90,7 +90,7 @@ pub struct VersionDeletion {
 impl VersionDeletion {
     /// Starts a deletion.
     pub fn new<R: Rules>() -> Self {
-        let clause = match R::lacks(Flaw::PinNotPassedOn) {
+        let clause = match R::has_flaw(Flaw::PinNotPassedOn) {
             true => Clause::None,
             false => Clause::IfUnpinned,
         };
@@ -113,7 +113,7 @@ impl VersionDeletion {
         if self.clause.permits::<P, R>(version) {
             return false;
         }
-        self.clause = match R::lacks(Flaw::RepinnedVersionDeleted) {
+        self.clause = match R::has_flaw(Flaw::RepinnedVersionDeleted) {
             true => Clause::None,
             false => Clause::if_unchanged(version),
         };
@@ -143,7 +143,7 @@ impl VersionDeletion {
     /// Reports the version that was pinned, or `None` if it no longer exists or the outcome is unknown.
     pub fn on_pinned<P, R: Rules>(&mut self, pinned: Option<&Version<P>>) {
         let is_pinned = pinned.is_some_and(|version| version.stamp == self.older);
-        self.step = match is_pinned || R::lacks(Flaw::MissingVersionTakesPin) {
+        self.step = match is_pinned || R::has_flaw(Flaw::MissingVersionTakesPin) {
             true => DeletionStep::Delete(self.clause),
             false => DeletionStep::List(self.window),
         };

@@ -120,7 +120,7 @@ impl<'a, P: Value> Comparison<'a, P> {
             return Plan::Repair(repairs);
         }
         let all_agree = self.snapshots.iter().all(|snapshot| snapshot.agrees);
-        if (self.current.is_unanimous && all_agree) || R::lacks(Flaw::ScanIgnoresCurrentRow) {
+        if (self.current.is_unanimous && all_agree) || R::has_flaw(Flaw::ScanIgnoresCurrentRow) {
             return Plan::Consistent(self.listed::<R>());
         }
         let newest = self.newest_live();
@@ -150,7 +150,8 @@ impl<'a, P: Value> Comparison<'a, P> {
             match version_in(row.newest) {
                 Some(version) if !version.is_live() && !is_referenced(version) => {
                     let above = expected.max(ballot_of(row.newest));
-                    repairs.extend((!R::lacks(Flaw::PendingVersionNotAborted)).then_some(Repair::Abort { id, above }));
+                    repairs
+                        .extend((!R::has_flaw(Flaw::PendingVersionNotAborted)).then_some(Repair::Abort { id, above }));
                 }
                 _ if !row.is_unanimous => repairs.push(Repair::Read(RowId::Version(id))),
                 Some(version) if !version.is_live() => repairs.push(Repair::Confirm(version.clone())),
@@ -158,11 +159,11 @@ impl<'a, P: Value> Comparison<'a, P> {
             }
         }
         let is_undecided = |version: &Version<P>| version.is_proposed_null() && ballot_of(self.null()) < version.stamp;
-        if referenced.is_some_and(is_undecided) && !R::lacks(Flaw::ProposedNullNotFenced) {
+        if referenced.is_some_and(is_undecided) && !R::has_flaw(Flaw::ProposedNullNotFenced) {
             repairs.push(Repair::FenceNull(expected));
         }
         // A replica stores the current row and the version row together, so a missing row was deleted and purged.
-        if R::lacks(Flaw::PurgedVersionRestored) {
+        if R::has_flaw(Flaw::PurgedVersionRestored) {
             let missing = referenced.filter(|version| !self.rows.contains_key(&version.id));
             repairs.extend(missing.cloned().map(Repair::Confirm));
         }
@@ -186,12 +187,12 @@ impl<'a, P: Value> Comparison<'a, P> {
 
     fn listed<R: Rules>(&self) -> Listed<P> {
         let is_covered = |version: &&Version<P>| {
-            self.window.covers(self.bound, version.stamp) || R::lacks(Flaw::NullVersionListedOutsideWindow)
+            self.window.covers(self.bound, version.stamp) || R::has_flaw(Flaw::NullVersionListedOutsideWindow)
         };
         let mut versions: Vec<Version<P>> = self.live().filter(is_covered).cloned().collect();
         versions.sort_by_key(|version| core::cmp::Reverse(version.stamp));
         let mut bound = self.bound;
-        if R::lacks(Flaw::LongestSnapshotSetsBound) {
+        if R::has_flaw(Flaw::LongestSnapshotSetsBound) {
             bound = self.snapshots.iter().map(|snapshot| snapshot.bound).min().flatten();
         }
         Listed {

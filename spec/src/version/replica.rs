@@ -48,17 +48,17 @@ impl<P> Default for KeyRows<P> {
 }
 
 impl<P: Value> KeyRows<P> {
-    /// Applies a request to the rows. `floor` is the partition's purge watermark, and `clock_ms` the replica's wall
+    /// Applies a request to the rows. `watermark` is the partition's purge watermark, and `clock_ms` the replica's wall
     /// clock.
     ///
     /// The [replica's step](crate::replica) first applies the checks that are common to all rows, such as epoch
     /// fencing, the bucket's [gate](crate::gate) and the limit on clock skew.
-    pub fn serve<R: Rules>(&mut self, floor: Stamp, clock_ms: u64, request: &Request<P>) -> Served<P> {
+    pub fn serve<R: Rules>(&mut self, watermark: Stamp, clock_ms: u64, request: &Request<P>) -> Served<P> {
         let mut transaction = Vec::new();
         let response = match request {
-            Request::Row(RowId::Current, request) => self.serve_current::<R>(floor, request, &mut transaction),
+            Request::Row(RowId::Current, request) => self.serve_current::<R>(watermark, request, &mut transaction),
             Request::Row(RowId::Version(id), request) => {
-                let register::Served { reply, changed } = self.serve_version::<R>(floor, *id, request);
+                let register::Served { reply, changed } = self.serve_version::<R>(watermark, *id, request);
                 if let Some(cell) = changed {
                     self.versions.insert(*id, cell);
                     transaction.push(RowId::Version(*id));
@@ -84,13 +84,13 @@ impl<P: Value> KeyRows<P> {
         };
         let is_intact = current.is_none_or(|current| match self.version(current.id) {
             Some(stored) if current.is_copy_of::<R>(stored) => {
-                stored.is_live() || R::lacks(Flaw::PendingVersionReturned)
+                stored.is_live() || R::has_flaw(Flaw::PendingVersionReturned)
             }
-            Some(_) | None => R::lacks(Flaw::DeletedVersionUnreported),
+            Some(_) | None => R::has_flaw(Flaw::DeletedVersionUnreported),
         });
         let is_reported = |version: &Version<P>| match version.is_live() {
-            true => !R::lacks(Flaw::NewerVersionUnreported),
-            false => !R::lacks(Flaw::NewerPendingUnreported),
+            true => !R::has_flaw(Flaw::NewerVersionUnreported),
+            false => !R::has_flaw(Flaw::NewerPendingUnreported),
         };
         let is_newer = |version: &Version<P>| current.is_none_or(|current| version.stamp > current.stamp);
         let mut stored = self.versions.keys().filter_map(|id| self.version(*id));
@@ -98,9 +98,9 @@ impl<P: Value> KeyRows<P> {
     }
 
     fn implicit_current<R: Rules>(&self) -> Option<&Version<P>> {
-        let is_unpromised = !self.current.has_open_promise() || R::lacks(Flaw::LegacyVersionIgnoresPromise);
+        let is_unpromised = !self.current.has_open_promise() || R::has_flaw(Flaw::LegacyVersionIgnoresPromise);
         self.version(VersionId::Null)
-            .filter(|null| is_unpromised && (null.is_legacy() || R::lacks(Flaw::NullVersionTakenForLegacy)))
+            .filter(|null| is_unpromised && (null.is_legacy() || R::has_flaw(Flaw::NullVersionTakenForLegacy)))
     }
 
     fn row(&self, id: VersionId) -> Option<&Accepted<Version<P>>> {
@@ -133,36 +133,36 @@ impl<P: Value> KeyRows<P> {
     /// Serves the current row. It accepts a new version only together with the version's row.
     fn serve_current<R: Rules>(
         &mut self,
-        floor: Stamp,
+        watermark: Stamp,
         request: &RowRequest<P>,
         transaction: &mut Vec<RowId>,
     ) -> Response<P> {
         if let register::Request::Write(new) = request
             && let Some(version) = new.content.live().filter(|version| version.is_proposed_null())
         {
-            let register::Served { reply, changed } = self.activate_null::<R>(floor, new.op, version);
+            let register::Served { reply, changed } = self.activate_null::<R>(watermark, new.op, version);
             if let Some(cell) = changed {
                 self.versions.insert(VersionId::Null, cell);
                 transaction.push(RowId::Version(VersionId::Null));
             }
             return self.response(reply, self.agrees::<R>());
         }
-        let register::Served { reply, changed } = self.current.serve::<R>(floor, request);
+        let register::Served { reply, changed } = self.current.serve::<R>(watermark, request);
         if let (Reply::Accept, Some(new)) = (&reply, proposed(request))
             && let Some(version) = new.content.live()
         {
             let is_first_write = matches!(request, register::Request::Write(_));
-            let row = self.create_row::<R>(floor, version, new.ballot, is_first_write);
+            let row = self.create_row::<R>(watermark, version, new.ballot, is_first_write);
             // A ballot above the version's stamp acknowledges no PUT, so the replica can accept the value without the
             // version's row, and report disagreement. Otherwise, a new replica could not repair a current row until it
             // had copied the version, if that is older than its purge watermark.
-            let is_settled = !is_first_write && new.ballot > version.stamp && !R::lacks(Flaw::SettleNeedsVersionRow);
-            if row.reply != Reply::Accept && !is_settled && !R::lacks(Flaw::CurrentRowAcceptedAlone) {
+            let is_settled = !is_first_write && new.ballot > version.stamp && !R::has_flaw(Flaw::SettleNeedsVersionRow);
+            if row.reply != Reply::Accept && !is_settled && !R::has_flaw(Flaw::CurrentRowAcceptedAlone) {
                 return self.response(row.reply, false);
             }
             if let Some(cell) = row.changed {
                 self.versions.insert(version.id, cell);
-                if !R::lacks(Flaw::VersionRowCommittedLater) {
+                if !R::has_flaw(Flaw::VersionRowCommittedLater) {
                     transaction.push(RowId::Version(version.id));
                 }
             }
@@ -176,14 +176,19 @@ impl<P: Value> KeyRows<P> {
 
     /// Writes a proposed null version to its row, provided that the current row still holds the proposal. Otherwise, a
     /// listing may already have shown a newer version together with the previous null version.
-    fn activate_null<R: Rules>(&self, floor: Stamp, op: OpId, version: &Version<P>) -> register::Served<Version<P>> {
+    fn activate_null<R: Rules>(
+        &self,
+        watermark: Stamp,
+        op: OpId,
+        version: &Version<P>,
+    ) -> register::Served<Version<P>> {
         let proposal = self.current.accepted.as_ref().filter(|accepted| accepted.op == op);
         let is_still_proposed = version_in(proposal).is_some_and(|proposed| proposed.is_same(version));
-        if !is_still_proposed && !R::lacks(Flaw::NullActivatedAfterCurrentRowMoved) {
+        if !is_still_proposed && !R::has_flaw(Flaw::NullActivatedAfterCurrentRowMoved) {
             let seen = self.current.promised;
             return unchanged(Reply::Nack { seen });
         }
-        self.create_row::<R>(floor, &version.clone().with_state(State::Live), version.stamp, true)
+        self.create_row::<R>(watermark, &version.clone().with_state(State::Live), version.stamp, true)
     }
 
     fn response(&self, reply: Reply<Version<P>>, agrees: bool) -> Response<P> {
@@ -198,24 +203,24 @@ impl<P: Value> KeyRows<P> {
     /// Decides how the row of a version changes when the current row accepts that version under `ballot`.
     fn create_row<R: Rules>(
         &self,
-        floor: Stamp,
+        watermark: Stamp,
         version: &Version<P>,
         ballot: Stamp,
         is_first_write: bool,
     ) -> register::Served<Version<P>> {
         // A legacy version has no creation stamp under which its row could be written. Reconciliation repairs the row.
         // A proposed null version would replace the previous one before the proposal was chosen.
-        if version.is_legacy() || (version.is_proposed_null() && !R::lacks(Flaw::ProposedNullReplacesRow)) {
+        if version.is_legacy() || (version.is_proposed_null() && !R::has_flaw(Flaw::ProposedNullReplacesRow)) {
             return unchanged(Reply::Accept);
         }
         let mut row = version.initial_row();
-        if R::lacks(Flaw::VersionRowUnderNewBallot) {
+        if R::has_flaw(Flaw::VersionRowUnderNewBallot) {
             row.ballot = ballot;
         }
         let missing = Cell::default();
         let cell = self.versions.get(&version.id).unwrap_or(&missing);
         if cell.ballot() < row.ballot {
-            return cell.serve::<R>(floor, &register::Request::WriteBack(row));
+            return cell.serve::<R>(watermark, &register::Request::WriteBack(row));
         }
         // A PUT is acknowledged on these replies alone, so its version must be stored here.
         let is_stored = self.version(version.id).is_some_and(|stored| stored.is_same(version));
@@ -227,7 +232,7 @@ impl<P: Value> KeyRows<P> {
 
     fn serve_version<R: Rules>(
         &self,
-        floor: Stamp,
+        watermark: Stamp,
         id: VersionId,
         request: &RowRequest<P>,
     ) -> register::Served<Version<P>> {
@@ -242,15 +247,15 @@ impl<P: Value> KeyRows<P> {
                 })
             }
             register::Request::Accept(new)
-                if new.content == Content::Tombstone && R::lacks(Flaw::VersionDeletedWithoutConsensus) =>
+                if new.content == Content::Tombstone && R::has_flaw(Flaw::VersionDeletedWithoutConsensus) =>
             {
                 let overwrite = new.clone().with_ballot(new.ballot.max(cell.promised));
-                missing.serve::<R>(floor, &register::Request::Accept(overwrite))
+                missing.serve::<R>(watermark, &register::Request::Accept(overwrite))
             }
             register::Request::Read(_)
             | register::Request::WriteBack(_)
             | register::Request::Prepare { .. }
-            | register::Request::Accept(_) => cell.serve::<R>(floor, request),
+            | register::Request::Accept(_) => cell.serve::<R>(watermark, request),
         }
     }
 
@@ -260,8 +265,8 @@ impl<P: Value> KeyRows<P> {
     /// a missing row or replace the null version. A promise above the current row's ballot rejects that PUT.
     fn promise_bound<R: Rules>(&self, id: VersionId) -> Stamp {
         let is_bounded = match self.row(id) {
-            None => !R::lacks(Flaw::MissingRowPromisedBelowCurrent),
-            Some(_) => id == VersionId::Null && !R::lacks(Flaw::NullRowPromisedBelowCurrent),
+            None => !R::has_flaw(Flaw::MissingRowPromisedBelowCurrent),
+            Some(_) => id == VersionId::Null && !R::has_flaw(Flaw::NullRowPromisedBelowCurrent),
         };
         if is_bounded { self.current.ballot() } else { Stamp::ZERO }
     }

@@ -152,10 +152,10 @@ impl<P: Value> Version<P> {
 
     /// Whether this copy in the current row is up to date with the value in the version's row.
     pub(super) fn is_copy_of<R: Rules>(&self, stored: &Self) -> bool {
-        let is_same_revision = self.revision == stored.revision || R::lacks(Flaw::CopyIgnoresRevision);
+        let is_same_revision = self.revision == stored.revision || R::has_flaw(Flaw::CopyIgnoresRevision);
         let is_same_body = || self.body == stored.body || self.head().body == stored.head().body;
         let is_fresh = is_same_revision && self.lock == stored.lock && is_same_body();
-        self.is_same(stored) && (is_fresh || R::lacks(Flaw::StaleCopyUnreported))
+        self.is_same(stored) && (is_fresh || R::has_flaw(Flaw::StaleCopyUnreported))
     }
 
     /// Whether this value of the current row is a null version that may not be in its row yet.

@@ -44,7 +44,7 @@ impl Position {
     pub fn requires_restart<R: Rules>(&self, start: &Position, current: Option<Stamp>) -> bool {
         let is_continued = start.key == self.key && start.below.is_some();
         let omits_current = current.zip(self.below).is_some_and(|(current, below)| current >= below);
-        omits_current && !is_continued && !R::lacks(Flaw::SkipMissesNewVersion)
+        omits_current && !is_continued && !R::has_flaw(Flaw::SkipMissesNewVersion)
     }
 }
 
@@ -54,7 +54,7 @@ impl Runs {
     /// A key whose current row still holds a deleted version is among them. Otherwise, a condition on that version
     /// could succeed after the listing had shown its deletion.
     pub fn first_key<R: Rules>(&self) -> Option<&RowKey> {
-        let currents = (self.currents.as_ref()).filter(|_| !R::lacks(Flaw::SkipIgnoresCurrentRows));
+        let currents = (self.currents.as_ref()).filter(|_| !R::has_flaw(Flaw::SkipIgnoresCurrentRows));
         let versions = self.versions.as_ref().map(|end| &end.key);
         [versions, self.nulls.as_ref(), currents].into_iter().flatten().min()
     }
@@ -71,7 +71,7 @@ impl Runs {
             None => Position::at(key.clone(), Stamp::ZERO),
         };
         let is_ahead = |stamp: &Stamp| start.below.is_none_or(|below| *stamp < below);
-        let null = null.filter(|stamp| is_ahead(stamp) && !R::lacks(Flaw::SkipPassesNullVersion));
+        let null = null.filter(|stamp| is_ahead(stamp) && !R::has_flaw(Flaw::SkipPassesNullVersion));
         Some(match null {
             Some(stamp) if versions.below.is_some_and(|below| stamp >= below) => Position::at(key, stamp),
             Some(_) | None => versions,

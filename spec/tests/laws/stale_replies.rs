@@ -153,13 +153,13 @@ fn request_to<I>(audience: Audience, round: u32) -> Action<I> {
 
 /// Every kind of reply about a row that is absent, or holds this value.
 fn row_replies<V: Clone>(value: &Accepted<V>) -> Vec<Reply<V>> {
-    let (floor, seen) = (Stamp::ZERO, Stamp::new(50, 1));
+    let (watermark, seen) = (Stamp::ZERO, Stamp::new(50, 1));
     let mut replies = vec![Reply::Accept, Reply::Accept, Reply::Nack { seen }, Reply::Gated];
     for accepted in [None, Some(value.clone())] {
         let row = Reply::Row {
             accepted: accepted.clone(),
         };
-        replies.extend([row, Reply::Promise { accepted, floor }]);
+        replies.extend([row, Reply::Promise { accepted, watermark }]);
     }
     replies
 }
@@ -173,7 +173,7 @@ fn check_attempt<A: register::Attempt<Row> + Clone + PartialEq + Debug>(attempt:
     let protocol = Protocol {
         start: Input::Start(Stamp::new(10, 1)),
         replies: &replies,
-        events: vec![Input::Patience, Input::Patience, Input::View(sets())],
+        events: vec![Input::StragglerTimeout, Input::StragglerTimeout, Input::View(sets())],
         nodes: NODES.to_vec(),
         action: |step: Step<Row, A::Outcome>, stamp| match step {
             Step::Wait => Action::Wait,
@@ -248,8 +248,8 @@ fn sync_ignores_replies_to_earlier_rounds() {
     let sources = Sources::of::<Sound>(&Knowledge::of(first), me, Partition(0), Health::Whole);
     let replies = |round, from| {
         let page = |rows, bound| {
-            let floor = Stamp::ZERO;
-            SyncInput::Pulled(round, from, Pulled { rows, bound, floor })
+            let watermark = Stamp::ZERO;
+            SyncInput::Pulled(round, from, Pulled { rows, bound, watermark })
         };
         let cell = Cell {
             promised: Stamp::new(9, 1),
@@ -267,7 +267,7 @@ fn sync_ignores_replies_to_earlier_rounds() {
     let protocol = Protocol {
         start: SyncInput::Start,
         replies: &replies,
-        events: vec![SyncInput::Patience],
+        events: vec![SyncInput::StragglerTimeout],
         nodes: sources.settle_nodes(),
         action: |step: SyncStep<u8, Row>, stamp| match step {
             SyncStep::Wait => Action::Wait,

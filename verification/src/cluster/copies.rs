@@ -19,7 +19,7 @@ use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Row};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{BlockFiles, BlockSetup, Blocks, BlocksConfig, DataFolder, DiskRows, Rows, RowsConfig};
+use trellis_storage::{BlockFiles, BlockSetup, Blocks, BlocksConfig, DataDirectory, DiskRows, Rows, RowsConfig};
 
 use crate::stored::{ItemValue, ROWS, blocks_of, item_values, parse};
 
@@ -124,7 +124,7 @@ impl Snapshot {
     fn read(directory: &Path) -> io::Result<Self> {
         let name = read_name(directory).map_err(io::Error::other)?;
         let node = name.id();
-        let data = DataFolder::open(directory).map_err(io::Error::other)?;
+        let data = DataDirectory::open(directory).map_err(io::Error::other)?;
         let (config, env) = (RowsConfig::default(), Env::real());
         let (rows, _) = DiskRows::open(&data, config, env.random.clone()).map_err(io::Error::other)?;
         let rows: Arc<dyn Rows> = Arc::new(rows);
@@ -143,7 +143,7 @@ impl Snapshot {
         }
         let blocks = BlockSetup {
             node: name.disk,
-            folders: Vec::new(),
+            directories: Vec::new(),
             min_free_bytes: 0,
             config: BlocksConfig::default(),
         };

@@ -9,7 +9,7 @@ use trellis_cluster::decode;
 use trellis_env::Env;
 use trellis_spec::register::Cell;
 use trellis_spec::row::Row;
-use trellis_storage::{DataFolder, DiskRows, Rows, RowsConfig};
+use trellis_storage::{DataDirectory, DiskRows, Rows, RowsConfig};
 
 use super::{Cluster, ClusterError, io_error};
 use crate::stored::ROWS;
@@ -31,7 +31,7 @@ impl Cluster {
 }
 
 fn count_objects(directory: &Path) -> io::Result<u64> {
-    let data = DataFolder::open(directory).map_err(io::Error::other)?;
+    let data = DataDirectory::open(directory).map_err(io::Error::other)?;
     let (rows, _) = DiskRows::open(&data, RowsConfig::default(), Env::real().random).map_err(io::Error::other)?;
     let (mut from, mut objects) = (vec![ROWS], 0);
     loop {

@@ -98,7 +98,7 @@ pub(super) fn admin_requests() -> Vec<Vec<u8>> {
     let config = Change::Config {
         replication_factor: Some(2),
         zone_redundancy: Some(Redundancy(newest.redundancy)),
-        away: None,
+        offline: None,
     };
     let changes = [assign, Change::Remove { node: node.clone() }, config];
     let mut staged = Staged::default();
@@ -111,7 +111,7 @@ pub(super) fn admin_requests() -> Vec<Vec<u8>> {
         lost: vec![node],
         epoch: 1,
         version: Some(3),
-        although_heard: true,
+        allow_recently_seen: true,
     };
     let mut bodies: Vec<Vec<u8>> = changes.iter().map(json).collect();
     bodies.extend([

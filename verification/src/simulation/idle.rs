@@ -127,7 +127,7 @@ fn policy(effect: &str, bucket: &str, principal: Option<&str>) -> String {
 
 impl Round<'_> {
     fn lifetime(&self) -> Duration {
-        Duration::from_millis(self.world.params.limits.control_cache_ms)
+        Duration::from_millis(self.world.params.limits.metadata_cache_ttl_ms)
     }
 
     async fn run(&self) {

@@ -103,7 +103,7 @@ impl MessageSabotage {
             (Sabotage::EmptyPulls, _, CallReply::Pulled(_)) => Some(CallReply::Pulled(Pulled {
                 rows: Vec::new(),
                 bound: None,
-                floor: Stamp::ZERO,
+                watermark: Stamp::ZERO,
             })),
             (Sabotage::FalseReports, Call::Row { key, request, .. }, _) => {
                 if let Request::Write(value) | Request::WriteBack(value) | Request::Accept(value) = request
@@ -192,8 +192,8 @@ impl Rows for SabotagedRows {
         self.rows.run_blocking(job)
     }
 
-    fn taking(&self) -> WriteAdmission {
-        self.rows.taking()
+    fn write_admission(&self) -> WriteAdmission {
+        self.rows.write_admission()
     }
 
     fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>> {

@@ -58,8 +58,8 @@ pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
         download_ahead_bytes: *sim.pick(&[4, 64]) * BLOCK_BYTES,
         linger_bytes: *sim.pick(&[2, 32]) * BLOCK_BYTES,
         clock_skew_max_ms: defaults.clock_skew_max_ms,
-        upload_least_s: defaults.upload_least_s,
-        upload_valid_s: defaults.upload_valid_s,
+        upload_timeout_min_s: defaults.upload_timeout_min_s,
+        upload_timeout_max_s: defaults.upload_timeout_max_s,
         ..params.limits.clone()
     };
 }

@@ -151,7 +151,7 @@ pub(crate) fn configure_layouts(world: &mut World, layouts: &[&[u8]]) {
 
 fn only_last_is_active(world: &World, state: &State) -> bool {
     let last = world.layouts.len() as u64;
-    state.columns.iter().any(|column| column.seat.view.lo.0 == last)
+    state.columns.iter().any(|column| column.layout_state.view.lo.0 == last)
 }
 
 pub(crate) fn a_then_b(world: &mut World) {

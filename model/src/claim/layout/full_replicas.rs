@@ -63,7 +63,7 @@ fn filling(world: &mut World, layouts: &[&[u8]], small_disks: &[u8]) {
         "a sync counts an unstored vote",
         |_, state: &State| {
             let mut slots = state.columns.iter().flat_map(|column| &column.slots);
-            slots.any(|slot| matches!(slot, Slot::Answered(CallReply::Unstored(_))))
+            slots.any(|slot| matches!(slot, Slot::Replied(CallReply::Unstored(_))))
         },
     ));
 }

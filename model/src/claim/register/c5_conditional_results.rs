@@ -90,7 +90,9 @@ fn uncontended(world: &mut World) {
         "only a competing write causes a conflict",
         |world: &World, state: &State| {
             let has_conflict = |op: &Op| match &op.progress {
-                Progress::Told { outcome, attempts, .. } => *outcome == Outcome::Unknown && *attempts <= world.retries,
+                Progress::Responded { outcome, attempts, .. } => {
+                    *outcome == Outcome::Unknown && *attempts <= world.retries
+                }
                 Progress::Waiting | Progress::Running(_) => false,
             };
             !state.ops.iter().any(has_conflict)

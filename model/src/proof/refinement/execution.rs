@@ -123,7 +123,7 @@ impl<'a> Execution<'a> {
             ("l", (lo.0..=hi.0).find(is_replica).unwrap_or(lo.0)),
             ("s", encode(reply.stamp)),
             ("b", encode(reply.promised)),
-            ("t", encode(reply.floor)),
+            ("t", encode(reply.watermark)),
         ];
         self.instance.round_mut(round).replies.push(reply);
         self.step("answer", &parameters)

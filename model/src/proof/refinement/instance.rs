@@ -79,7 +79,7 @@ pub(super) struct Reply {
     pub(super) value: Option<Accepted<RowValue>>,
     pub(super) promised: Stamp,
     /// The node's purge watermark.
-    pub(super) floor: Stamp,
+    pub(super) watermark: Stamp,
     /// Whether it has reached the coordinator.
     pub(super) is_received: bool,
 }

@@ -102,7 +102,7 @@ impl<'a> Mapping<'a> {
         };
         match transition.action {
             Action::Deliver { op, column } | Action::Serve { op, column } => self.serve(transition, op, column),
-            Action::Hear { op, column } => {
+            Action::Receive { op, column } => {
                 if let Some(round) = self.operations[usize::from(op)].current {
                     let replies = self.execution.instance.round_mut(round).replies.iter_mut();
                     for reply in replies.filter(|reply| reply.node == node_and_states(column).0) {
@@ -119,7 +119,7 @@ impl<'a> Mapping<'a> {
             Action::Retire { column, to } => {
                 let (node, old, new) = node_and_states(column);
                 self.certify(transition, to.into())?;
-                self.view(node, old.seat.view, new.seat.view)
+                self.view(node, old.layout_state.view, new.layout_state.view)
             }
             Action::Decide => {
                 let (newest, oldest) = (u64::from(before.decided), oldest_needed(before).0);
@@ -129,18 +129,20 @@ impl<'a> Mapping<'a> {
             Action::Drop { column } => self.execution.step("drop", &[("n", node_and_states(column).0)]),
             Action::Report { column, row } if Key(row) == self.key => {
                 let (node, old, _) = node_and_states(column);
-                self.report(node, old, after.reports[&(old.seat.view, self.key, column)])
+                self.report(node, old, after.reports[&(old.layout_state.view, self.key, column)])
             }
             Action::Forget { column, row } if Key(row) == self.key => {
                 let (node, old, _) = node_and_states(column);
-                self.execution.purge(node, old.seat.view, self.cell(old).ballot())
+                self.execution
+                    .purge(node, old.layout_state.view, self.cell(old).ballot())
             }
             Action::Forget { column, .. } | Action::ForgetOther { column } => {
                 let (node, _, new) = node_and_states(column);
-                self.execution.step("raise", &[("n", node), ("s", encode(new.floor))])
+                self.execution
+                    .step("raise", &[("n", node), ("s", encode(new.watermark))])
             }
             Action::Report { .. } | Action::Inform { .. } | Action::Snapshot { .. } => Ok(()),
-            Action::Patience { .. } | Action::Restamp { .. } | Action::GiveUp { .. } => Ok(()),
+            Action::StragglerTimeout { .. } | Action::Restamp { .. } | Action::GiveUp { .. } => Ok(()),
             Action::Flush { .. } | Action::Crash { .. } | Action::LoseDisk { .. } => {
                 unreachable!("worlds with disk faults are outside the scope of the proof")
             }
@@ -196,22 +198,22 @@ impl<'a> Mapping<'a> {
     /// The state that a reply reports, or `None` for a rejection. Fields that the message omits are read from the
     /// replica.
     fn reply(&self, node: u64, replica: &Column, call: &Call, call_reply: CallReply) -> Option<Reply> {
-        let (mut cell, mut floor) = (self.cell(replica).clone(), replica.floor);
+        let (mut cell, mut watermark) = (self.cell(replica).clone(), replica.watermark);
         match call_reply {
             CallReply::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
             CallReply::Row(register::Reply::Accept) => cell.accepted = value_to_store(call).cloned(),
             CallReply::Row(register::Reply::Promise {
                 accepted,
-                floor: sent_floor,
+                watermark: sent_watermark,
             }) => {
                 // A promise that reports a value omits the purge watermark, which the coordinator then ignores.
                 if accepted.is_none() {
-                    floor = sent_floor;
+                    watermark = sent_watermark;
                 }
                 cell.accepted = accepted;
             }
             CallReply::Pulled(PullReply::Rows(page)) => {
-                floor = page.floor;
+                watermark = page.watermark;
                 let starts_before = matches!(call, Call::Pull(Pull::Rows(from)) if *from <= self.key);
                 if starts_before && page.bound.is_none_or(|bound| self.key < bound) {
                     let row = page.rows.into_iter().find(|(key, _)| *key == self.key);
@@ -221,7 +223,7 @@ impl<'a> Mapping<'a> {
             CallReply::Pulled(PullReply::Summary(summary)) => {
                 // A digest stands for the rows from which it was computed.
                 let rows = replica.snapshot.as_ref().unwrap_or(&replica.rows);
-                (cell, floor) = (rows[usize::from(self.key.0)].clone(), summary.floor);
+                (cell, watermark) = (rows[usize::from(self.key.0)].clone(), summary.watermark);
             }
             CallReply::Row(_) | CallReply::Scanned(_) | CallReply::Refused(_) | CallReply::Unstored(_) => return None,
         }
@@ -230,7 +232,7 @@ impl<'a> Mapping<'a> {
             stamp: cell.ballot(),
             promised: promise(&cell),
             value: cell.accepted,
-            floor,
+            watermark,
             is_received: true,
         })
     }
@@ -241,17 +243,17 @@ impl<'a> Mapping<'a> {
             stamp,
             value: None,
             promised: promise(self.cell(replica)),
-            floor: replica.floor,
+            watermark: replica.watermark,
             is_received: true,
         };
-        self.execution.report(replica.seat.view, reply)
+        self.execution.report(replica.layout_state.view, reply)
     }
 
     /// The changes of a replica that adopts a view and serves a request.
     fn replica(&mut self, node: u64, old: &Column, new: &Column) -> Checked {
-        self.view(node, old.seat.view, new.seat.view)?;
+        self.view(node, old.layout_state.view, new.layout_state.view)?;
         let empty = Cell::default();
-        let has_entered = old.seat.entered != new.seat.entered;
+        let has_entered = old.layout_state.entered != new.layout_state.entered;
         let (old, new) = (if has_entered { &empty } else { self.cell(old) }, self.cell(new));
         match &new.accepted {
             Some(value) if new.accepted != old.accepted => self.execution.take(node, value),
@@ -280,7 +282,7 @@ impl<'a> Mapping<'a> {
             return Ok(());
         }
         let columns = transition.before.columns.iter().zip(transition.nodes);
-        let synced = columns.filter(|(replica, _)| replica.seat.synced.0 >= layout);
+        let synced = columns.filter(|(replica, _)| replica.layout_state.synced.0 >= layout);
         let nodes = node_set(synced.map(|(_, node)| *node));
         self.execution.step("certify", &[("c", layout), ("q", nodes)])
     }
@@ -296,10 +298,10 @@ impl<'a> Mapping<'a> {
             &from.columns[column],
             &transition.after.columns[column],
         );
-        self.view(node, old.seat.view, new.seat.view)?;
+        self.view(node, old.layout_state.view, new.layout_state.view)?;
         let copied = self.cell(new).ballot();
         if let Some(pull) = self.operations[op].pull
-            && old.seat.entered == new.seat.entered
+            && old.layout_state.entered == new.layout_state.entered
             && copied != self.cell(old).ballot()
         {
             let sources = self.execution.round(pull).senders(|_| true);
@@ -332,10 +334,10 @@ impl<'a> Mapping<'a> {
                     self.execution.propose(round, value)?;
                 }
             }
-            Progress::Told { outcome, .. } if transition.world.script.ops()[op].key == self.key => {
+            Progress::Responded { outcome, .. } if transition.world.script.ops()[op].key == self.key => {
                 self.respond(op, old.view, old.call.as_ref(), outcome)?;
             }
-            Progress::Told { .. } | Progress::Waiting => {}
+            Progress::Responded { .. } | Progress::Waiting => {}
         }
         self.operations[op].current = None;
         Ok(())
@@ -379,7 +381,7 @@ impl<'a> Mapping<'a> {
         );
         let raised_under = |state: &State| match &state.ops[op].progress {
             Progress::Running(running) if running.raised => Some(running.view),
-            Progress::Running(_) | Progress::Waiting | Progress::Told { .. } => None,
+            Progress::Running(_) | Progress::Waiting | Progress::Responded { .. } => None,
         };
         if let Some(view) = raised_under(after).filter(|view| raised_under(before) != Some(*view)) {
             let round = self.latest(op, view)?;
@@ -388,12 +390,13 @@ impl<'a> Mapping<'a> {
                 ("r", round as u64),
                 ("n", node),
                 ("q", sources),
-                ("b", encode(new.floor)),
+                ("b", encode(new.watermark)),
             ];
             self.execution.step("take_floors", &parameters)?;
         }
-        if new.seat.synced > old.seat.synced {
-            self.execution.sync(op, node, new.seat.view, self.cell(new).ballot())?;
+        if new.layout_state.synced > old.layout_state.synced {
+            self.execution
+                .sync(op, node, new.layout_state.view, self.cell(new).ballot())?;
         }
         if after.ops[op].progress == Progress::Waiting && self.operations[op].pull.take().is_some() {
             self.execution.step("end_pull", &[("n", node)])?;
@@ -403,7 +406,7 @@ impl<'a> Mapping<'a> {
 
     /// Checks that the abstract state of a node equals its real state.
     fn compare(&mut self, node: u64, replica: &Column) -> Checked {
-        let (layout_state, cell) = (replica.seat, self.cell(replica));
+        let (layout_state, cell) = (replica.layout_state, self.cell(replica));
         let layouts = [
             ("knows", layout_state.view.hi.0),
             ("beyond", layout_state.view.hi.0 - 1),
@@ -422,7 +425,7 @@ impl<'a> Mapping<'a> {
         for (name, last) in [
             ("has", cell.ballot()),
             ("promised", promise(cell)),
-            ("floor", replica.floor),
+            ("floor", replica.watermark),
         ] {
             let last = encode(last);
             self.execution.instance.add_stamp(last);

@@ -33,7 +33,7 @@ type Output<N> = Step<N, Outcome<N>>;
 /// Replays all events of an attempt.
 pub(crate) fn replay(node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
     let (sets, rows) = (run.sets.clone(), &run.values);
-    match &run.made {
+    match &run.kind {
         AttemptKind::Read { fetch } => replay_on_rows(node, run, Read::<Row, Sound>::new(sets, *fetch)),
         AttemptKind::Write {
             mode,
@@ -65,7 +65,7 @@ pub(crate) fn replay(node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mi
 }
 
 fn replay_on_rows<A: Traced>(node: NodeId, run: &AttemptRun, attempt: A) -> Result<MachineCounts, Mismatch> {
-    let machine = match run.made {
+    let machine = match run.kind {
         AttemptKind::Read { .. } => "a read",
         AttemptKind::Write { .. } => "a write",
         AttemptKind::Conditional { .. } => "a conditional write",
@@ -206,7 +206,7 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
         for event in events {
             match event {
                 Event::Sent(to, request) => self.check_sent(*to, request)?,
-                Event::Told(input, recorded) => {
+                Event::Stepped(input, recorded) => {
                     self.check_input(input)?;
                     let value = self.values.resolve(|mut value| trace::input(input, &mut value))?;
                     let step = self.replayer.machine.on(value);
@@ -269,13 +269,13 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
                 self.sets = sets.clone();
                 Ok(())
             }
-            Input::Patience | Input::Deadline => Ok(()),
+            Input::StragglerTimeout | Input::Deadline => Ok(()),
         }
     }
 
     fn record_output(&mut self, step: Output<N::Name>) {
         if let Step::Ask(round_request) = &step {
-            self.is_head_read |= self.last.is_none() && matches!(round_request.request, Request::Read(Fetch::Head));
+            self.is_head_read |= self.last.is_none() && matches!(round_request.request, Request::Read(Fetch::Metadata));
             self.unsent = match round_request.audience {
                 Audience::All => self.sets.members(),
                 Audience::One(node) => vec![node],
@@ -298,7 +298,7 @@ impl<N: ValueTable, A: Attempt<N::Value>> Driver<N, A> {
             return Err(self.replayer.mismatch(&requested, &expected, &sent));
         };
         // The body is requested only from the nearest replica.
-        let is_head = round_request.request == Request::Read(Fetch::Full) && *request == Request::Read(Fetch::Head);
+        let is_head = round_request.request == Request::Read(Fetch::Full) && *request == Request::Read(Fetch::Metadata);
         if *request != round_request.request && !is_head {
             return Err(self.replayer.mismatch(&requested, &requested, &sent));
         }

@@ -51,7 +51,7 @@ impl Blocks {
             let (input, is_next) = match event {
                 StoreEvent::Done(finished_step) => (describe_done(*finished_step), *finished_step == step),
                 StoreEvent::Looked(data) => (format!("the data was read: {data:?}"), step == StoreStep::Look),
-                StoreEvent::Answered(reply) => (describe_result(*reply), step == StoreStep::Answer(*reply)),
+                StoreEvent::Replied(reply) => (describe_result(*reply), step == StoreStep::Reply(*reply)),
             };
             if !is_next {
                 let request = match run.brought {
@@ -304,7 +304,7 @@ fn describe_pending(step: StoreStep) -> String {
         StoreStep::Refer => "first the reference".to_owned(),
         StoreStep::Fill => "first the data".to_owned(),
         StoreStep::Look => "first a check of the data".to_owned(),
-        StoreStep::Answer(reply) => describe_result(reply),
+        StoreStep::Reply(reply) => describe_result(reply),
     }
 }
 
@@ -313,7 +313,7 @@ fn describe_done(step: StoreStep) -> String {
         StoreStep::Refer => "the reference was written".to_owned(),
         StoreStep::Fill => "the data was written".to_owned(),
         StoreStep::Look => "the data was checked".to_owned(),
-        StoreStep::Answer(reply) => describe_result(reply),
+        StoreStep::Reply(reply) => describe_result(reply),
     }
 }
 

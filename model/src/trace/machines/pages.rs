@@ -58,7 +58,7 @@ pub(crate) fn listing(node: NodeId, run: &ListingRun) -> Result<MachineCounts, M
     };
     for event in &run.events {
         match event {
-            ListingEvent::Asked(node) => driver.check_request(*node)?,
+            ListingEvent::Requested(node) => driver.check_request(*node)?,
             ListingEvent::Scanned(from, page, recorded) => driver.check_reply(*from, page, recorded)?,
             ListingEvent::LeftOut => driver.replayer.checked.cut_off = 1,
         }

@@ -50,12 +50,12 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
     let name = format!("a sync of partition {partition} at {node}");
     // A sync starts at the first row, unless its node is entering the partition, or it only settles one row.
     let sync = match run.events.first() {
-        Some(SyncEvent::Told(_, SyncStep::Pull { from: Some(_), .. })) => {
+        Some(SyncEvent::Stepped(_, SyncStep::Pull { from: Some(_), .. })) => {
             Sync::entering(run.sources.clone(), gate_and_fence_keys())
         }
-        Some(SyncEvent::Told(_, SyncStep::Again { above })) => {
+        Some(SyncEvent::Stepped(_, SyncStep::Again { above })) => {
             let key = run.events.iter().find_map(|event| {
-                let SyncEvent::Told(_, SyncStep::Ask(key, _)) = event else {
+                let SyncEvent::Stepped(_, SyncStep::Ask(key, _)) = event else {
                     return None;
                 };
                 Some(key.clone())
@@ -74,7 +74,7 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
     };
     for event in &run.events {
         match event {
-            SyncEvent::Told(input, recorded) => {
+            SyncEvent::Stepped(input, recorded) => {
                 driver.check_input(input)?;
                 let step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
                 let describe_both = |expected: &Output, recorded: &Output| {
@@ -149,7 +149,7 @@ impl Driver<'_> {
                     false => invalid("rows in order, from the requested position"),
                 }
             }
-            SyncInput::Reply(..) | SyncInput::Patience | SyncInput::Rerouted => Ok(()),
+            SyncInput::Reply(..) | SyncInput::StragglerTimeout | SyncInput::Rerouted => Ok(()),
             SyncInput::Unstored(..) | SyncInput::SetAside => Ok(()),
             SyncInput::Start | SyncInput::Raised | SyncInput::Copied(_) => invalid("only requested rows"),
             SyncInput::Again(_) | SyncInput::Gated(_) => invalid("only requested rows"),
@@ -182,9 +182,9 @@ fn describe_input(input: &SyncInput) -> String {
     match input {
         SyncInput::Start => "start".to_owned(),
         SyncInput::Pulled(round, from, page) => {
-            let (from, floor) = (describe::node(*from), describe::stamp(page.floor));
+            let (from, watermark) = (describe::node(*from), describe::stamp(page.watermark));
             format!(
-                "{from} returns {} rows in round {round}, purge watermark {floor}",
+                "{from} returns {} rows in round {round}, purge watermark {watermark}",
                 page.rows.len()
             )
         }
@@ -200,7 +200,7 @@ fn describe_input(input: &SyncInput) -> String {
             let reply = Describer(&OmittedValues).reply(reply);
             format!("{} to round {round}: {reply}", describe::node(*from))
         }
-        SyncInput::Patience => "straggler timeout".to_owned(),
+        SyncInput::StragglerTimeout => "straggler timeout".to_owned(),
         SyncInput::Gated(GatedRow::BucketThere) => "the bucket of the row exists".to_owned(),
         SyncInput::Gated(GatedRow::BucketGone) => "the bucket of the row is deleted".to_owned(),
     }
@@ -228,7 +228,7 @@ fn describe_output(step: &Output) -> String {
                 .map_or("the beginning".to_owned(), |from| describe::key(from));
             format!("pull from {from} in round {round}")
         }
-        SyncStep::Raise(floor) => format!("raise the purge watermark to {}", describe::stamp(*floor)),
+        SyncStep::Raise(watermark) => format!("raise the purge watermark to {}", describe::stamp(*watermark)),
         SyncStep::Copy(rows) => format!("copy {} rows", rows.len()),
         SyncStep::Ask(key, round_request) => {
             let request = Describer(&OmittedValues).request(&round_request.request);

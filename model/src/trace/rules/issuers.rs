@@ -18,13 +18,13 @@ impl Issuers {
     pub(crate) fn check(&mut self, node: NodeId, run: &AttemptRun) -> Result<(), Mismatch> {
         // A strict write can have a stamp from another node: that of a gate is the ballot of its bucket's row.
         let has_own_stamp = matches!(
-            run.made,
+            run.kind,
             AttemptKind::Write {
                 mode: WriteMode::Available,
                 ..
             } | AttemptKind::Conditional { .. }
         );
-        let (true, Some(Event::Told(Input::Start(stamp), _))) = (has_own_stamp, run.events.first()) else {
+        let (true, Some(Event::Stepped(Input::Start(stamp), _))) = (has_own_stamp, run.events.first()) else {
             return Ok(());
         };
         match *self.0.entry(stamp.by).or_insert(node) {

@@ -1,4 +1,4 @@
-//! Replays the decisions to purge tombstones, and tracks a node's purge watermarks (floors). A watermark is a stamp
+//! Replays the decisions to purge tombstones, and tracks a node's purge watermarks. A watermark is a stamp
 //! above which the replica has purged no tombstone.
 //!
 //! Purging any row raises the watermark, and only some rows are recorded. An observed watermark can therefore be higher
@@ -12,7 +12,7 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::{Openness, PurgeDecision, PurgeDecisionStep, RaisedFloor};
+use trellis_spec::trace::{Openness, PurgeDecision, PurgeDecisionStep, RaisedWatermark};
 
 use crate::trace::history::{Certainty, History};
 use crate::trace::{Mismatch, describe};
@@ -22,31 +22,31 @@ type PartitionEpoch = (Partition, LayoutVersion);
 
 /// The purge watermarks of one node. `None` is a watermark that was never raised.
 #[derive(Default)]
-pub(super) struct Floors(BTreeMap<PartitionEpoch, History<Option<Stamp>>>);
+pub(super) struct Watermarks(BTreeMap<PartitionEpoch, History<Option<Stamp>>>);
 
-impl Floors {
+impl Watermarks {
     /// Records that the node entered these partitions, in which it has no watermark yet.
     pub(crate) fn entered(&mut self, epochs: Vec<PartitionEpoch>, position: u64) {
         self.0
             .extend(epochs.into_iter().map(|epoch| (epoch, History::new(position, None))));
     }
 
-    /// Records that a watermark is at least `floor` from this log position on.
-    pub(crate) fn raise_to(&mut self, epoch: PartitionEpoch, floor: Stamp, position: u64) {
+    /// Records that a watermark is at least `watermark` from this log position on.
+    pub(crate) fn raise_to(&mut self, epoch: PartitionEpoch, watermark: Stamp, position: u64) {
         match self.0.get_mut(&epoch) {
             Some(history) => {
-                let floor = history.last().map_or(floor, |last| last.max(floor));
-                history.push(position, Some(floor));
+                let watermark = history.last().map_or(watermark, |last| last.max(watermark));
+                history.push(position, Some(watermark));
             }
-            None => _ = self.0.insert(epoch, History::new(position, Some(floor))),
+            None => _ = self.0.insert(epoch, History::new(position, Some(watermark))),
         }
     }
 
     /// Checks that a sync did not lower a watermark, and records the new value.
-    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
+    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedWatermark) -> Result<(), Mismatch> {
         let epoch = (step.partition, step.entered);
         let minimum = self.lower_bound(epoch);
-        if step.floor < minimum {
+        if step.watermark < minimum {
             return Err(Mismatch {
                 machine: format!(
                     "the purge watermark of partition {} at {}",
@@ -55,24 +55,27 @@ impl Floors {
                 ),
                 input: "a sync raises it".to_owned(),
                 expected: format!("at least {}", describe::stamp(minimum)),
-                recorded: describe::stamp(step.floor),
+                recorded: describe::stamp(step.watermark),
             });
         }
-        self.raise_to(epoch, step.floor, step.position);
+        self.raise_to(epoch, step.watermark, step.position);
         Ok(())
     }
 
     /// Returns a lower bound for the current watermark.
     fn lower_bound(&self, epoch: PartitionEpoch) -> Stamp {
-        let floor = self.0.get(&epoch).and_then(|history| *history.last());
-        floor.unwrap_or_default()
+        let watermark = self.0.get(&epoch).and_then(|history| *history.last());
+        watermark.unwrap_or_default()
     }
 
     /// Returns a lower bound for the watermark at the time when all changes up to the position `durable` were durable.
     pub(super) fn lower_bound_at(&self, epoch: PartitionEpoch, durable: u64) -> Stamp {
         let states = self.0.get(&epoch).into_iter().flat_map(History::states);
         let durable_states = states.filter(|(position, _)| *position <= durable);
-        durable_states.filter_map(|(_, floor)| *floor).max().unwrap_or_default()
+        durable_states
+            .filter_map(|(_, watermark)| *watermark)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Checks the watermark that a step saw. If it is impossible, returns descriptions of the expected and recorded

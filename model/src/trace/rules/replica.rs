@@ -73,10 +73,10 @@ impl Step<'_> {
         })
     }
 
-    fn floor(self) -> Option<Stamp> {
+    fn watermark(self) -> Option<Stamp> {
         self.record.loads.iter().find_map(|load| {
-            let Load::Floor(floor) = load else { return None };
-            floor.ok()
+            let Load::Watermark(watermark) = load else { return None };
+            watermark.ok()
         })
     }
 
@@ -165,7 +165,7 @@ impl Step<'_> {
     fn check_loads(self, rows: &mut Rows) -> Result<bool, Mismatch> {
         let mismatch = &|expected: &str, recorded: &str| self.mismatch(expected, recorded);
         let (partition, entered, _) = self.row_id(RowKey::new());
-        rows.check_floor((partition, entered), self.floor(), self.openness(), mismatch)?;
+        rows.check_watermark((partition, entered), self.watermark(), self.openness(), mismatch)?;
         rows.record_durable(self.record.commit.durable);
         let stamped = |stamp: &Stamp| RowRef::OfKey(RowId::Version(VersionId::Stamped(*stamp)));
         let mut is_linked = false;
@@ -187,15 +187,15 @@ impl Step<'_> {
                 Load::Row(row, fetch, Ok(cell)) => is_linked |= self.check_row(rows, *row, *fetch, cell)?,
                 Load::Row(row, _, Err(_)) => rows.untrack_row(self.row_id(self.row_key(*row))),
                 Load::NewestVersion(_, _, Ok(Some((stamp, cell)))) => {
-                    self.check_row(rows, stamped(stamp), Fetch::Head, cell)?;
+                    self.check_row(rows, stamped(stamp), Fetch::Metadata, cell)?;
                 }
                 Load::Window(_, Ok(page)) => {
                     for (stamp, cell) in &page.rows {
-                        self.check_row(rows, stamped(stamp), Fetch::Head, cell)?;
+                        self.check_row(rows, stamped(stamp), Fetch::Metadata, cell)?;
                     }
                 }
                 Load::Gate(..) | Load::Fence(..) | Load::NewestVersion(..) | Load::Window(..) => {}
-                Load::Openness(_) | Load::Floor(_) | Load::Mark(_) | Load::Ceiling(..) | Load::SoleReplica(_) => {}
+                Load::Openness(_) | Load::Watermark(_) | Load::Mark(_) | Load::Ceiling(..) | Load::SoleReplica(_) => {}
                 Load::Clock(_) | Load::LedgerTime(_) | Load::Ledger(_) => {}
             }
         }
@@ -207,16 +207,16 @@ impl Step<'_> {
         let mismatch = &|expected: &str, recorded: &str| self.mismatch(expected, recorded);
         let (id, cell) = (self.row_id(self.row_key(row)), self.cell(cell)?);
         rows::check_body(&cell, fetch, mismatch)?;
-        match (self.floor(), &cell.accepted) {
+        match (self.watermark(), &cell.accepted) {
             // Without the purge watermark, a purged row cannot be distinguished from a lost one.
             (None, None) => {
                 rows.untrack_row(id);
                 Ok(false)
             }
-            (floor, _) => rows.observe(
+            (watermark, _) => rows.observe(
                 id,
                 cell,
-                floor.unwrap_or_default(),
+                watermark.unwrap_or_default(),
                 self.record.commit.durable,
                 mismatch,
             ),
@@ -327,8 +327,8 @@ impl Store for RecordedStore<'_> {
         next_load!(self, "the sync state", Load::Openness(openness) => *openness)?
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        next_load!(self, "the purge watermark", Load::Floor(floor) => *floor)?
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        next_load!(self, "the purge watermark", Load::Watermark(watermark) => *watermark)?
     }
 
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>> {

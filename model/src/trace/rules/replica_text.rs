@@ -124,7 +124,9 @@ fn describe_interruption(interruption: &Interruption) -> String {
     match interruption {
         Interruption::Adopt(Adoption::View(view)) => format!("adopt {}", describe::view(*view)),
         Interruption::Adopt(Adoption::Gate(_, gate)) => format!("adopt the gate {:?}", gate.gate),
-        Interruption::Adopt(Adoption::Floor(floor)) => format!("adopt the purge watermark {}", describe::stamp(*floor)),
+        Interruption::Adopt(Adoption::Watermark(watermark)) => {
+            format!("adopt the purge watermark {}", describe::stamp(*watermark))
+        }
         Interruption::Adopt(Adoption::Fence(fence)) => format!("adopt fence {}", fence.version),
         Interruption::Reject(Rejection::Resharded(fence)) => format!("rejected by fence {}", fence.version),
         Interruption::Reject(rejection) => format!("rejected: {rejection:?}"),

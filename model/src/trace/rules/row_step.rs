@@ -31,18 +31,18 @@ pub(crate) fn check(
     let fetch = match &step.request {
         Request::Read(fetch) => *fetch,
         Request::Prepare { .. } => Fetch::Full,
-        Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => Fetch::Head,
+        Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => Fetch::Metadata,
     };
     check_body(&cell, fetch, mismatch)?;
     if let Some(key) = &step.gate_key {
         rows.check_gate(&(step.partition, step.entered, key.clone()), step.gate, mismatch)?;
     }
     // The record has the purge watermark only for a row without a value.
-    let floor = cell.accepted.is_none().then_some(step.floor);
-    rows.check_floor((step.partition, step.entered), floor, step.shown.opened, mismatch)?;
+    let watermark = cell.accepted.is_none().then_some(step.watermark);
+    rows.check_watermark((step.partition, step.entered), watermark, step.shown.opened, mismatch)?;
     rows.record_durable(commit.durable);
     let id = (step.partition, step.entered, step.key.clone());
-    let is_tracked = rows.observe(id.clone(), cell, step.floor, commit.durable, mismatch)?;
+    let is_tracked = rows.observe(id.clone(), cell, step.watermark, commit.durable, mismatch)?;
     if let (Some(changed), Replacement::Replaced(position)) = (&step.changed, commit.kept) {
         let after = step.values.resolve(|mut row| trace::cell(changed, &mut row))?;
         rows.record_change(id, after, position);
@@ -61,7 +61,7 @@ impl Context<'_> {
         let (step, rows) = (self.step, &self.step.values);
         let stored = StoredRow {
             cell: rows.resolve(|mut row| trace::cell(&step.cell, &mut row))?,
-            floor: step.floor,
+            watermark: step.watermark,
             gate: step.gate,
         };
         let request = rows.resolve(|mut row| trace::request(&step.request, &mut row))?;

@@ -2,7 +2,7 @@
 //!
 //! A step must receive the row that the previous step left, because every other change of a row, such as a
 //! purge, is recorded too. After a crash, it may receive an older row, as described for [`History`]. If the row was
-//! purged, the purge watermark (floor) that the step receives must cover its tombstone.
+//! purged, the purge watermark that the step receives must cover its tombstone.
 //!
 //! [`trace`](crate::trace) defines *entered*.
 
@@ -17,9 +17,9 @@ use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::Fence;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone;
-use trellis_spec::trace::{Omitted, Openness, PageOf, PurgedRow, RaisedFloor, ReportStep};
+use trellis_spec::trace::{Omitted, Openness, PageOf, PurgedRow, RaisedWatermark, ReportStep};
 
-use super::purge::Floors;
+use super::purge::Watermarks;
 use super::scans;
 use crate::trace::history::{Certainty, History};
 use crate::trace::{Mismatch, describe};
@@ -34,7 +34,7 @@ pub(super) type RowId = (Partition, LayoutVersion, RowKey);
 #[derive(Default)]
 pub(crate) struct Rows {
     tracked: BTreeMap<RowId, History<State>>,
-    floors: Floors,
+    watermarks: Watermarks,
     /// Every change up to this position was durable.
     durable: u64,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Rows {
 struct State {
     cell: Cell<Row>,
     /// A lower bound for the purge watermark, which applies if the row holds no value.
-    floor: Stamp,
+    watermark: Stamp,
     /// A reader that started after this log position became durable sees this state or a later one.
     visible_from: u64,
 }
@@ -57,7 +57,7 @@ impl Rows {
     /// Discards all tracked state after a gap in the trace.
     pub(crate) fn reset(&mut self) {
         self.tracked.clear();
-        self.floors = Floors::default();
+        self.watermarks = Watermarks::default();
         // The node may have restarted during the gap, and log positions are not comparable across restarts.
         self.durable = 0;
     }
@@ -71,7 +71,7 @@ impl Rows {
     pub(crate) fn on_cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
         self.tracked
             .retain(|(tracked, entry, _), _| *tracked != partition || Some(*entry) != entered);
-        self.floors.on_cleared(partition, entered);
+        self.watermarks.on_cleared(partition, entered);
     }
 
     /// Handles a restart after a clean shutdown.
@@ -80,14 +80,14 @@ impl Rows {
             history.on_clean_restart();
             history.last_mut().visible_from = 0;
         }
-        self.floors.on_clean_restart();
+        self.watermarks.on_clean_restart();
         self.durable = 0;
     }
 
     /// Handles a restart after a crash.
     pub(crate) fn on_crash(&mut self) {
         self.tracked.retain(|_, history| history.on_crash(self.durable));
-        self.floors.on_crash(self.durable);
+        self.watermarks.on_crash(self.durable);
         self.durable = 0;
     }
 
@@ -97,12 +97,12 @@ impl Rows {
     }
 
     /// Checks a row that a step loaded when the log was durable up to `durable`, and returns whether the row was
-    /// already tracked. `floor` is the purge watermark, which matters only if the row holds no value.
+    /// already tracked. `watermark` is the purge watermark, which matters only if the row holds no value.
     pub(super) fn observe(
         &mut self,
         id: RowId,
         cell: Cell<Row>,
-        floor: Stamp,
+        watermark: Stamp,
         durable: u64,
         mismatch: Reporter<'_>,
     ) -> Result<bool, Mismatch> {
@@ -114,7 +114,7 @@ impl Rows {
             self.tracked.insert(id, History::new(0, first));
             return Ok(false);
         };
-        check_continuity(history, (cell, floor), visible_from, mismatch)?;
+        check_continuity(history, (cell, watermark), visible_from, mismatch)?;
         history.discard_before(self.durable);
         Ok(true)
     }
@@ -122,32 +122,32 @@ impl Rows {
     /// Records that a step stored a row at this log position.
     pub(super) fn record_change(&mut self, id: RowId, after: Cell<Row>, position: u64) {
         match self.tracked.get_mut(&id) {
-            Some(history) => history.push(position, State::new(after, history.last().floor, position)),
+            Some(history) => history.push(position, State::new(after, history.last().watermark, position)),
             None => _ = (self.tracked).insert(id, History::new(position, State::new(after, Stamp::ZERO, position))),
         }
     }
 
     /// Checks the purge watermark that a step loaded, if any. If `openness` says that a sync has raised the node's
     /// watermark, the trace must show that too.
-    pub(super) fn check_floor(
+    pub(super) fn check_watermark(
         &self,
         epoch: (Partition, LayoutVersion),
-        floor: Option<Stamp>,
+        watermark: Option<Stamp>,
         openness: Option<Openness>,
         mismatch: Reporter<'_>,
     ) -> Result<(), Mismatch> {
-        let found = self.floors.find_mismatch(epoch, floor, openness);
+        let found = self.watermarks.find_mismatch(epoch, watermark, openness);
         found.map_or(Ok(()), |(expected, recorded)| Err(mismatch(&expected, &recorded)))
     }
 
     /// Records that the node entered these partitions.
     pub(crate) fn entered(&mut self, epochs: Vec<(Partition, LayoutVersion)>, position: u64) {
-        self.floors.entered(epochs, position);
+        self.watermarks.entered(epochs, position);
     }
 
     /// Checks and records a purge watermark that a sync raised.
-    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
-        self.floors.on_raised(node, step)
+    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedWatermark) -> Result<(), Mismatch> {
+        self.watermarks.on_raised(node, step)
     }
 
     /// Checks that a tombstone report matches the rows that earlier steps left.
@@ -172,9 +172,11 @@ impl Rows {
 
     /// Checks and records the purge of a row's tombstone.
     pub(crate) fn check_purge(&mut self, node: NodeId, purged: PurgedRow) -> Result<(), Mismatch> {
-        let PurgedRow { tombstone, floor, .. } = purged;
-        self.floors
-            .raise_to((purged.partition, purged.entered), floor, purged.position);
+        let PurgedRow {
+            tombstone, watermark, ..
+        } = purged;
+        self.watermarks
+            .raise_to((purged.partition, purged.entered), watermark, purged.position);
         let id = (purged.partition, purged.entered, purged.key);
         let Some(history) = self.tracked.get_mut(&id) else {
             return Ok(());
@@ -182,9 +184,11 @@ impl Rows {
         let previous = history.last();
         let is_removable = match history.certainty() {
             Certainty::Exact => {
-                tombstone::floor_after_purge::<Row, Sound>(&previous.cell, floor, tombstone) == Some(floor)
+                tombstone::watermark_after_purge::<Row, Sound>(&previous.cell, watermark, tombstone) == Some(watermark)
             }
-            Certainty::AtLeast => tombstone >= previous.cell.ballot_or_floor(previous.floor) && floor >= tombstone,
+            Certainty::AtLeast => {
+                tombstone >= previous.cell.ballot_or_watermark(previous.watermark) && watermark >= tombstone
+            }
         };
         if !is_removable {
             let (partition, _, key) = &id;
@@ -192,21 +196,26 @@ impl Rows {
                 machine: replica_name(key, *partition, node),
                 input: format!("purge the tombstone under {}", describe::stamp(tombstone)),
                 expected: format!("that tombstone, where there is {}", describe::cell(&previous.cell)),
-                recorded: format!("it was purged, with the purge watermark at {}", describe::stamp(floor)),
+                recorded: format!(
+                    "it was purged, with the purge watermark at {}",
+                    describe::stamp(watermark)
+                ),
             });
         }
-        history.push(purged.position, State::new(Cell::default(), floor, purged.position));
+        history.push(purged.position, State::new(Cell::default(), watermark, purged.position));
         Ok(())
     }
 
     /// Checks that each row of a page is in the state that it had when the scan started, or in a later one.
     pub(crate) fn check_page(&self, page: &scans::Context<'_>) -> Result<(), Mismatch> {
         let step = page.step;
-        if let PageOf::Pull { floor, .. } = step.of {
-            let min_floor = self.floors.lower_bound_at((step.partition, step.entered), step.durable);
-            if floor < min_floor {
-                let expected = format!("a purge watermark of at least {}", describe::stamp(min_floor));
-                return Err(page.mismatch(&expected, &describe::stamp(floor)));
+        if let PageOf::Pull { watermark, .. } = step.of {
+            let min_watermark = self
+                .watermarks
+                .lower_bound_at((step.partition, step.entered), step.durable);
+            if watermark < min_watermark {
+                let expected = format!("a purge watermark of at least {}", describe::stamp(min_watermark));
+                return Err(page.mismatch(&expected, &describe::stamp(watermark)));
             }
         }
         let id = |key: &RowKey| (step.partition, step.entered, key.clone());
@@ -296,10 +305,10 @@ impl Rows {
 }
 
 impl State {
-    fn new(cell: Cell<Row>, floor: Stamp, visible_from: u64) -> Self {
+    fn new(cell: Cell<Row>, watermark: Stamp, visible_from: u64) -> Self {
         State {
             cell: without_body(cell),
-            floor,
+            watermark,
             visible_from,
         }
     }
@@ -310,8 +319,8 @@ impl State {
     }
 
     /// Returns the lowest purge watermark that is valid if the row is absent.
-    fn floor_if_absent(&self) -> Stamp {
-        tombstone::tombstone_ballot(&self.cell).unwrap_or(self.floor)
+    fn watermark_if_absent(&self) -> Stamp {
+        tombstone::tombstone_ballot(&self.cell).unwrap_or(self.watermark)
     }
 
     /// Returns whether the row may be absent, because it is empty or is a tombstone that may have been purged.
@@ -348,16 +357,16 @@ fn check_page_row(
     let states = || candidates.iter().map(|(_, state)| state);
     let Some((promised, ballot)) = returned else {
         let absent = states().filter(|state| state.may_be_absent());
-        let Some(min_floor) = absent.map(State::floor_if_absent).min() else {
+        let Some(min_watermark) = absent.map(State::watermark_if_absent).min() else {
             return Err(("that row, or newer".to_owned(), "it is not among the rows".to_owned()));
         };
         return match kind {
-            PageOf::Pull { floor, .. } if *floor < min_floor => {
+            PageOf::Pull { watermark, .. } if *watermark < min_watermark => {
                 let expected = format!(
                     "the tombstone, or a purge watermark of at least {}",
-                    describe::stamp(min_floor)
+                    describe::stamp(min_watermark)
                 );
-                Err((expected, format!("the purge watermark {}", describe::stamp(*floor))))
+                Err((expected, format!("the purge watermark {}", describe::stamp(*watermark))))
             }
             PageOf::Pull { .. } | PageOf::Scan { .. } => Ok(()),
         };
@@ -378,7 +387,7 @@ fn check_page_row(
 /// Checks that `found` is the row that the previous step left or, after a crash, no older than its durable state.
 fn check_continuity(
     history: &mut History<State>,
-    (found, floor): (Cell<Row>, Stamp),
+    (found, watermark): (Cell<Row>, Stamp),
     visible_from: u64,
     mismatch: Reporter<'_>,
 ) -> Result<(), Mismatch> {
@@ -400,12 +409,12 @@ fn check_continuity(
         Certainty::AtLeast => {
             let State {
                 cell: durable,
-                floor: min_floor,
+                watermark: min_watermark,
                 ..
             } = history.first();
-            let ballot = found.ballot_or_floor(floor);
+            let ballot = found.ballot_or_watermark(watermark);
             let is_older =
-                found.promised.max(ballot) < durable.promised || ballot < durable.ballot_or_floor(*min_floor);
+                found.promised.max(ballot) < durable.promised || ballot < durable.ballot_or_watermark(*min_watermark);
             let is_other =
                 found.accepted.is_some() && found.ballot() == durable.ballot() && found.accepted != durable.accepted;
             if is_older || is_other {
@@ -413,8 +422,8 @@ fn check_continuity(
             }
             // Keep the lower bound from before the crash, because the watermark that this step saw may not have been
             // durable.
-            let min_floor = durable.ballot_or_floor(*min_floor);
-            history.reset_to(State::new(found, min_floor, visible_from));
+            let min_watermark = durable.ballot_or_watermark(*min_watermark);
+            history.reset_to(State::new(found, min_watermark, visible_from));
         }
     }
     Ok(())
@@ -422,7 +431,7 @@ fn check_continuity(
 
 /// Checks that a row was loaded with its inline body (the content of a small object) if `fetch` requested that.
 pub(super) fn check_body(cell: &Cell<Row>, fetch: Fetch, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
-    match fetch == Fetch::Head || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
+    match fetch == Fetch::Metadata || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
         true => Ok(()),
         false => Err(mismatch("the row with its inline body", "only its metadata")),
     }

@@ -88,7 +88,7 @@ impl Context<'_> {
                 let ballot = describe::stamp(gate.ballot);
                 ("a scan", format!("gate {:?} under {ballot}", gate.gate))
             }
-            PageOf::Pull { floor, .. } => ("a pull", format!("purge watermark {}", describe::stamp(*floor))),
+            PageOf::Pull { watermark, .. } => ("a pull", format!("purge watermark {}", describe::stamp(*watermark))),
         };
         let (from, partition, node) = (describe::key(&step.from), step.partition.0, describe::node(self.node));
         let rows = step.cells.len();

@@ -38,8 +38,8 @@ impl BlockWorld {
                     actions.push(Action::Cut(pid, number));
                 }
             }
-            if self.plan.patience == StragglerTimeout::Short && self.on_timeout(state, pid).is_some() {
-                actions.push(Action::Patience(pid));
+            if self.plan.has_straggler_timeout == StragglerTimeout::Short && self.on_timeout(state, pid).is_some() {
+                actions.push(Action::StragglerTimeout(pid));
             }
         }
         let collector = &state.processes[usize::from(self.collector())];
@@ -62,7 +62,7 @@ impl BlockWorld {
         let Stage::Row(_, attempt) = &mut stage else {
             return None;
         };
-        match attempt.on(Input::Patience) {
+        match attempt.on(Input::StragglerTimeout) {
             Step::Wait => None,
             step @ (Step::Ask(_) | Step::Again { .. } | Step::Done(_)) => Some((stage, step)),
         }
@@ -75,7 +75,7 @@ impl BlockWorld {
         let mut step = Step::Wait;
         let others = (0_u8..).take(state.nodes.len()).filter(|node| Some(*node) != last);
         for node in others.chain(last) {
-            let Slot::Answered(node_reply) = &state.nodes[usize::from(node)].slots[usize::from(pid)] else {
+            let Slot::Replied(node_reply) = &state.nodes[usize::from(node)].slots[usize::from(pid)] else {
                 continue;
             };
             let from = NodeId(u64::from(node));
@@ -102,7 +102,7 @@ impl BlockWorld {
                 state.crashes += 1;
                 self.serve_only(state, pid, node, true);
             }
-            Action::Patience(pid) => {
+            Action::StragglerTimeout(pid) => {
                 if let Some((stage, step)) = self.on_timeout(state, pid) {
                     state.process(pid).stage = Arc::new(stage);
                     self.on_step(state, pid, step);
@@ -173,11 +173,11 @@ impl BlockWorld {
                 self.run_attempt(state, pid, Key::Object, RowAttempt::Write(write));
             }
             Program::Abort => {
-                let read = Read::new(Self::row_sets(), Fetch::Head);
+                let read = Read::new(Self::row_sets(), Fetch::Metadata);
                 self.run_attempt(state, pid, Key::Upload, RowAttempt::Read(read));
             }
             Program::Change => {
-                let read = Read::new(Self::row_sets(), Fetch::Head);
+                let read = Read::new(Self::row_sets(), Fetch::Metadata);
                 self.run_attempt(state, pid, Key::Object, RowAttempt::Read(read));
             }
             Program::DropBucket => self.continue_deletion(state, pid),
@@ -335,7 +335,7 @@ impl BlockWorld {
         let op = OpId([0x80 + pid * OP_IDS_PER_CLIENT + process.step; 16]);
         process.upload = op;
         let swap = Swap {
-            guard: Guard::MadeBy(from),
+            guard: Guard::WrittenBy(from),
             content: Content::Value(upload(to, until)),
         };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
@@ -355,7 +355,7 @@ impl BlockWorld {
         );
         let attempt = match self.plan.changes {
             Changes::Guarded => {
-                let guard = Guard::MadeBy(row.op);
+                let guard = Guard::WrittenBy(row.op);
                 RowAttempt::Swap(Conditional::new(
                     Self::row_sets(),
                     op,
@@ -437,7 +437,7 @@ impl BlockWorld {
                 state.dead.insert(version, dead);
                 self.finish(state, pid);
             }
-            AttemptEnd::Inquiry(Finding::Unreached) => self.inquire_bucket(state),
+            AttemptEnd::Inquiry(Finding::NoQuorum) => self.inquire_bucket(state),
             AttemptEnd::Inquiry(Finding::Alive(_))
             | AttemptEnd::Write(_)
             | AttemptEnd::Swap(_)

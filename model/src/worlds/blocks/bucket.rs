@@ -68,7 +68,7 @@ impl BlockWorld {
 
     fn swap_bucket(&self, state: &mut State, pid: u8, (from, op): (OpId, OpId), to: BucketState) {
         let swap = Swap {
-            guard: Guard::MadeBy(from),
+            guard: Guard::WrittenBy(from),
             content: Content::Value(bucket(to)),
         };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
@@ -99,7 +99,7 @@ impl BlockWorld {
     pub(super) fn inquire_bucket(&self, state: &mut State) {
         let pid = self.collector();
         if self.has_bucket() {
-            let read = Read::new(Self::row_sets(), Fetch::Head);
+            let read = Read::new(Self::row_sets(), Fetch::Metadata);
             self.run_attempt(state, pid, Key::Bucket, RowAttempt::Read(read));
         } else {
             self.finish(state, pid);

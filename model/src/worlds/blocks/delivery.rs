@@ -42,7 +42,7 @@ impl BlockWorld {
             state.node(node).slots[usize::from(pid)] = Slot::Served;
             return self.store_block(state, pid, with_data);
         }
-        state.node(node).slots[usize::from(pid)] = Slot::Answered(reply);
+        state.node(node).slots[usize::from(pid)] = Slot::Replied(reply);
         let (stage, step) = self.replay_round(state, pid, Some(node));
         if let Stage::Placing(placing) = &stage {
             return self.on_placing(state, pid, placing.verdict());

@@ -86,8 +86,8 @@ impl BlockWorld {
                 let text = format!("checks whether {} is dead", version(version_id(number)));
                 vec![note(Party::Client(self.collector()), &text)]
             }
-            Action::Deliver(pid, node) => self.exchange(last, (pid, node), names, Line::Answer),
-            Action::Lose(pid, node) => self.exchange(last, (pid, node), names, Line::LostAnswer),
+            Action::Deliver(pid, node) => self.exchange(last, (pid, node), names, Line::Reply),
+            Action::Lose(pid, node) => self.exchange(last, (pid, node), names, Line::LostReply),
             Action::Cut(pid, node) => {
                 let mut after = last.clone();
                 self.apply(&mut after, action);
@@ -98,13 +98,13 @@ impl BlockWorld {
                     show_data(remaining)
                 );
                 let request = self
-                    .exchange(last, (pid, node), names, Line::LostAnswer)
+                    .exchange(last, (pid, node), names, Line::LostReply)
                     .into_iter()
                     .take(1);
                 let crash = note(party(node), &format!("crashes after its first step, with {remaining}"));
                 request.chain([crash]).collect()
             }
-            Action::Patience(pid) => vec![note(Party::Client(pid), "stops waiting for the others")],
+            Action::StragglerTimeout(pid) => vec![note(Party::Client(pid), "stops waiting for the others")],
             Action::Late(node, index) => {
                 let late = last.nodes[usize::from(node)].late.iter().nth(index.into());
                 let text = late.map(show_call).unwrap_or_default();
@@ -126,7 +126,7 @@ impl BlockWorld {
                 };
                 vec![
                     message(party(node), party(source), Line::Request, "pull".to_owned()),
-                    message(party(source), party(node), Line::Answer, text),
+                    message(party(source), party(node), Line::Reply, text),
                 ]
             }
             Action::Fetch(node) => at_node(node, "fetches the data"),
@@ -159,7 +159,7 @@ impl BlockWorld {
         let mut events = vec![note(target, text)];
         if let RelayOutcome::Replies(reply) = outcome {
             let caller = relay.caller.map_or(Party::UnderWay, Party::Client);
-            events.push(message(target, caller, Line::Answer, show_reply(&reply)));
+            events.push(message(target, caller, Line::Reply, show_reply(&reply)));
         }
         events
     }
@@ -195,7 +195,7 @@ fn describe_event(state: &State, event: &Event) -> String {
     };
     match event {
         Event::Message { from, to, line, text } => {
-            let lost = if *line == Line::LostAnswer { " (lost)" } else { "" };
+            let lost = if *line == Line::LostReply { " (lost)" } else { "" };
             format!("{} to {}: {text}{lost}", name(from), name(to))
         }
         Event::Note(NoteScope::One(party), text) => format!("{} {text}", name(party)),

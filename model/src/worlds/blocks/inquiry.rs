@@ -24,7 +24,7 @@ impl BlockWorld {
         process.stamp = Stamp::ZERO;
         match self.plan.programs[usize::from(Self::client_of(version))] {
             Program::Upload | Program::Resume | Program::Finish => {
-                let read = Read::new(Self::row_sets(), Fetch::Head);
+                let read = Read::new(Self::row_sets(), Fetch::Metadata);
                 self.run_attempt(state, pid, Key::Upload, RowAttempt::Read(read));
             }
             Program::Put | Program::Copy | Program::Delete | Program::Abort | Program::DropBucket | Program::Change => {

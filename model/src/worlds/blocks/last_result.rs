@@ -29,7 +29,7 @@ pub(super) enum LastResult {
     /// The condition did not hold, or another deletion took over.
     Refused,
     /// Too few nodes replied.
-    Unreached,
+    NoQuorum,
     /// The read found a row.
     FoundRow,
     /// The read found no row.
@@ -81,12 +81,12 @@ impl LastResult {
             AttemptEnd::Swap(ConditionalOutcome::Refused(_)) => LastResult::Refused,
             AttemptEnd::Read(ReadOutcome::Found(Some(_))) => LastResult::FoundRow,
             AttemptEnd::Read(ReadOutcome::Found(None)) => LastResult::FoundNothing,
-            AttemptEnd::Swap(ConditionalOutcome::Unreached) | AttemptEnd::Read(ReadOutcome::Unreached) => {
-                LastResult::Unreached
+            AttemptEnd::Swap(ConditionalOutcome::NoQuorum) | AttemptEnd::Read(ReadOutcome::NoQuorum) => {
+                LastResult::NoQuorum
             }
             AttemptEnd::Inquiry(Finding::Dead(_)) => LastResult::Dead,
             AttemptEnd::Inquiry(Finding::Alive(_)) => LastResult::Current,
-            AttemptEnd::Inquiry(Finding::Unreached) => LastResult::Inconclusive,
+            AttemptEnd::Inquiry(Finding::NoQuorum) => LastResult::Inconclusive,
             AttemptEnd::Listed(Some(Emptiness::Empty)) => LastResult::Empty,
             AttemptEnd::Listed(Some(Emptiness::Live)) => LastResult::NotEmpty,
             AttemptEnd::Listed(None) => LastResult::Refused,
@@ -101,7 +101,7 @@ impl LastResult {
             LastResult::OutcomeUnknown => "returns: outcome unknown",
             LastResult::Gated => "returns: the gate is closed",
             LastResult::Refused => "returns: rejected",
-            LastResult::Unreached => "returns: no response",
+            LastResult::NoQuorum => "returns: no response",
             LastResult::FoundRow => "found the row",
             LastResult::FoundNothing => "found nothing",
             LastResult::Dead => "learns that the version is dead",
@@ -125,7 +125,7 @@ impl LastResult {
             LastResult::Dead => Outcome::Found(None),
             LastResult::Current => Outcome::Found(Some(writer(version))),
             LastResult::OutcomeUnknown | LastResult::Gated | LastResult::Inconclusive => Outcome::Unknown,
-            LastResult::Refused | LastResult::Unreached | LastResult::FoundRow | LastResult::FoundNothing => {
+            LastResult::Refused | LastResult::NoQuorum | LastResult::FoundRow | LastResult::FoundNothing => {
                 Outcome::Nothing
             }
             LastResult::Stored

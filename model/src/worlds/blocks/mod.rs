@@ -71,7 +71,7 @@ pub struct Plan {
     /// The number of stamps that one operation may use in addition to its first.
     pub stamps: u8,
     /// Whether processes can stop waiting for slow nodes.
-    pub patience: StragglerTimeout,
+    pub has_straggler_timeout: StragglerTimeout,
     /// The number of inquiries by the collector.
     pub inquiries: u8,
     /// The number of crashes that can occur while a node stores the block.
@@ -160,7 +160,7 @@ impl Plan {
             valid: 5,
             versions: 1,
             stamps: 0,
-            patience: StragglerTimeout::Endless,
+            has_straggler_timeout: StragglerTimeout::Endless,
             inquiries: 1,
             crashes: 0,
             losses: Losses::Never,
@@ -212,7 +212,7 @@ pub enum Action {
     /// As `Lose`, but the node crashes after the first step of storing the block.
     Cut(u8, u8),
     /// The straggler timeout of a process expires.
-    Patience(u8),
+    StragglerTimeout(u8),
     /// A node serves the delayed request with this index.
     Late(u8, u8),
     /// A node drops its reference to a dead version.

@@ -101,7 +101,7 @@ impl BlockWorld {
                     storing.on_done()
                 }
                 StoreStep::Look => storing.on_data_checked(node.data),
-                StoreStep::Answer(reply) => return Some(reply),
+                StoreStep::Reply(reply) => return Some(reply),
             };
             if crashes {
                 return None;

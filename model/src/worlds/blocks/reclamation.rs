@@ -73,10 +73,12 @@ impl BlockWorld {
             let next = (0..ROW_REPLICAS).filter(|node| *node != failed).find(is_unserved);
             match next {
                 Some(node) => isolated.apply(state, Action::Deliver(pid, node)),
-                None if isolated.on_timeout(state, pid).is_some() => isolated.apply(state, Action::Patience(pid)),
+                None if isolated.on_timeout(state, pid).is_some() => {
+                    isolated.apply(state, Action::StragglerTimeout(pid))
+                }
                 // The inquiry waits for the failed node until its deadline, and then reads the bucket's row.
                 None if self.has_bucket() => {
-                    isolated.on_attempt_end(state, pid, AttemptEnd::Inquiry(Finding::Unreached))
+                    isolated.on_attempt_end(state, pid, AttemptEnd::Inquiry(Finding::NoQuorum))
                 }
                 None => return false,
             }

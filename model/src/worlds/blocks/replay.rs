@@ -71,7 +71,7 @@ impl BlockWorld {
             syncers.extend(NEW_NODES.into_iter().filter(|node| self.syncs(*node)));
         }
         ReplayPlan {
-            deeds: self.script_ops(),
+            ops: self.script_ops(),
             keys: 1,
             mode: WriteMode::Available,
             replicas: self.node_count(),
@@ -84,7 +84,7 @@ impl BlockWorld {
             // The collector's stamps are derived from those that it sees, so it needs no clock.
             clocks: state.start_times.iter().copied().chain([0]).collect(),
             beats: Vec::new(),
-            verdict: rows::Verdict::AnswersRight,
+            verdict: rows::Verdict::ResponsesValid,
             block: None,
         }
     }
@@ -118,7 +118,7 @@ impl BlockWorld {
         match step {
             Action::Deliver(pid, node_id) => self.message(state, (pid, node_id), names, ReplyDelivery::AtOnce),
             Action::Lose(pid, node_id) => self.message(state, (pid, node_id), names, ReplyDelivery::NotYet),
-            Action::Patience(pid) => rows::ReplayAction::Patience(OpIndex(pid)),
+            Action::StragglerTimeout(pid) => rows::ReplayAction::StragglerTimeout(OpIndex(pid)),
             Action::Late(node_id, index) => {
                 let late = state.nodes[usize::from(node_id)].late.iter().nth(index.into());
                 let call = late.expect("an enabled step refers to an existing message");
@@ -134,7 +134,7 @@ impl BlockWorld {
                 node: node(source),
                 asked: RequestSummary {
                     row: None,
-                    deed: RequestKind::Pull,
+                    kind: RequestKind::Pull,
                 },
                 said: match state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(node_id)].view.lo {
                     true => ReplySummary::Refused,
@@ -213,7 +213,7 @@ impl BlockWorld {
     /// Records which process sent each request that this step has left unserved.
     fn record_delayed(&self, state: &State, names: &Names, step: Action, delayed: &mut BTreeMap<Delayed, OpIndex>) {
         let sender = match step {
-            Action::Deliver(pid, _) | Action::Lose(pid, _) | Action::Cut(pid, _) | Action::Patience(pid) => pid,
+            Action::Deliver(pid, _) | Action::Lose(pid, _) | Action::Cut(pid, _) | Action::StragglerTimeout(pid) => pid,
             Action::Inquire(_) => self.collector(),
             Action::Late(..) | Action::Drop(..) | Action::Notice(_) | Action::Delete(_) => return,
             Action::Learn | Action::Pull(..) | Action::Fetch(_) | Action::Synced(_) => return,
@@ -238,19 +238,19 @@ fn summarize(call: &Call) -> RequestSummary {
     match call {
         Call::Row(Row::Object, request) => RequestSummary {
             row: Some(Key(0)),
-            deed: RequestKind::of(request),
+            kind: RequestKind::of(request),
         },
         Call::Row(Row::Upload | Row::Gate | Row::Bucket, request) => RequestSummary {
             row: None,
-            deed: RequestKind::of(request),
+            kind: RequestKind::of(request),
         },
         Call::Scan => RequestSummary {
             row: None,
-            deed: RequestKind::Scan,
+            kind: RequestKind::Scan,
         },
         Call::Keep { with_data, .. } => RequestSummary {
             row: None,
-            deed: if *with_data {
+            kind: if *with_data {
                 RequestKind::Keep
             } else {
                 RequestKind::Refer

@@ -18,7 +18,7 @@ pub(super) fn select(missing_guard: Option<Flaw>) {
 }
 
 impl Rules for BlockRules {
-    fn lacks(flaw: Flaw) -> bool {
+    fn has_flaw(flaw: Flaw) -> bool {
         MISSING_GUARD.get() == Some(flaw)
     }
 }

@@ -136,7 +136,7 @@ fn show_slot(slot: &Slot) -> Option<&'static str> {
         Slot::Empty => None,
         Slot::Open => Some("has not handled it"),
         Slot::Served => Some("handled it"),
-        Slot::Answered(_) => Some("has replied"),
+        Slot::Replied(_) => Some("has replied"),
     }
 }
 

@@ -68,7 +68,7 @@ pub enum Slot {
     /// The request was served, but the reply was lost.
     Served,
     /// The process has received this reply.
-    Answered(NodeReply),
+    Replied(NodeReply),
 }
 
 /// A node's reply.

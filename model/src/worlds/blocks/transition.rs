@@ -93,7 +93,11 @@ impl BlockWorld {
                 (node.references, node.mark, node.data) = (BTreeMap::new(), None, Data::Absent);
             }
             Action::Inquire(_) | Action::Deliver(..) | Action::Lose(..) | Action::Cut(..) => {}
-            Action::Patience(_) | Action::Late(..) | Action::Drop(..) | Action::Notice(_) | Action::Delete(_) => {}
+            Action::StragglerTimeout(_)
+            | Action::Late(..)
+            | Action::Drop(..)
+            | Action::Notice(_)
+            | Action::Delete(_) => {}
             Action::Relay(..) | Action::ContinueRelay => {}
         }
     }

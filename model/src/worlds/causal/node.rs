@@ -130,11 +130,11 @@ impl Node {
         if batch.is_empty() {
             return;
         }
-        if MutantRules::lacks(Flaw::BatchNotDurable) {
+        if MutantRules::has_flaw(Flaw::BatchNotDurable) {
             self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
         }
         self.replica.commit::<_, MutantRules>(&batch);
-        if MutantRules::lacks(Flaw::VectorCommittedAlone) {
+        if MutantRules::has_flaw(Flaw::VectorCommittedAlone) {
             self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
         }
         if let Some(log) = &mut self.change_log {
@@ -300,7 +300,7 @@ impl CausalWorld {
     ) {
         let requested = state.nodes[node_index].stage;
         match self.fence(&state.nodes[from], from, requested) {
-            Ok(_) if MutantRules::lacks(Flaw::PullDoesNotWedge) => {}
+            Ok(_) if MutantRules::has_flaw(Flaw::PullDoesNotWedge) => {}
             Ok(stage) => state.nodes[from].advance_to(stage),
             Err(stage) => return state.nodes[node_index].advance_to(stage),
         }

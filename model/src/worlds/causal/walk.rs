@@ -32,7 +32,7 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Tra
         if let Some(guarantee) = state.violated {
             failure = Some(Failure {
                 property: guarantee.name(),
-                way: Trail::walked(0, path, seed),
+                counterexample: Trail::walked(0, path, seed),
             });
             break;
         }

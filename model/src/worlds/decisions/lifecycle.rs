@@ -161,7 +161,7 @@ impl Key {
                 "pin the current version"
             }
             Step::Read(id) => {
-                if let Outcome::Found(found) = self.run(Command::GetVersion(id, Fetch::Head), Clause::None) {
+                if let Outcome::Found(found) = self.run(Command::GetVersion(id, Fetch::Metadata), Clause::None) {
                     scan.on_current(found.as_ref());
                 }
                 "read the version that was current"

@@ -243,7 +243,7 @@ impl Row {
                 .collect()
         };
         let replies = match matches!(request, Request::Prepare { .. }) {
-            true => promises::<_, MutantRules>(&query(&Request::Read(Fetch::Head)), query(request)),
+            true => promises::<_, MutantRules>(&query(&Request::Read(Fetch::Metadata)), query(request)),
             false => query(request),
         };
         let survey = Survey {
@@ -270,7 +270,7 @@ impl Row {
         let request = if head.is_some() {
             Request::Read(Fetch::Full)
         } else {
-            self.decide(None, &Request::Read(Fetch::Head), silent)?;
+            self.decide(None, &Request::Read(Fetch::Metadata), silent)?;
             let purpose = Purpose::Settle;
             Request::Prepare { ballot, purpose }
         };
@@ -327,7 +327,7 @@ impl Row {
             step = match step {
                 Step::Done(outcome) => return Some(outcome),
                 Step::Ask(ask) if may_settle_instead(skips_fetch, ask.audience) => attempt.again(stamp),
-                Step::Wait => Some(attempt.on_patience()).filter(|step| !matches!(step, Step::Wait))?,
+                Step::Wait => Some(attempt.on_straggler_timeout()).filter(|step| !matches!(step, Step::Wait))?,
                 Step::Again { above } => attempt.again(Some(stamp).filter(|stamp| *stamp > above)?),
                 Step::Ask(ask) => {
                     let mut next = Step::Wait;
@@ -367,7 +367,7 @@ impl Row {
 
     fn probe(&self, silent: Option<usize>, findings: &mut Findings) {
         for skips_fetch in [false, true] {
-            let read = Read::<_, MutantRules>::new(self.sets(), Fetch::Head);
+            let read = Read::<_, MutantRules>::new(self.sets(), Fetch::Metadata);
             if let Some(ReadOutcome::Found(value)) = self.clone().run(read, silent, skips_fetch) {
                 self.check_result(value.as_ref(), findings);
             }

@@ -12,7 +12,7 @@
 use trellis_spec::register::corrupt::restores;
 use trellis_spec::register::{Accepted, Cell, Content, OpId, Purpose, Request};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{floor_after_purge, is_unsettled, tombstone_ballot};
+use trellis_spec::tombstone::{is_unsettled, tombstone_ballot, watermark_after_purge};
 
 use super::{Action, Findings, System};
 use crate::operations::value::{Body, OpIndex, RowValue};
@@ -27,7 +27,7 @@ const SETTLED: &str = "a row is settled";
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
     cell: Cell<RowValue>,
-    floor: Stamp,
+    watermark: Stamp,
     /// The objects that were written, oldest first.
     history: Vec<Accepted<RowValue>>,
     is_done: Vec<bool>,
@@ -35,11 +35,11 @@ pub(super) struct Replica {
 
 impl Replica {
     fn next_ballot(&self) -> Stamp {
-        Stamp::new(self.cell.promised.max(self.floor).time + 1, 0)
+        Stamp::new(self.cell.promised.max(self.watermark).time + 1, 0)
     }
 
     fn serve(&mut self, request: &Request<RowValue>) {
-        if let Some(cell) = self.cell.serve::<MutantRules>(self.floor, request).changed {
+        if let Some(cell) = self.cell.serve::<MutantRules>(self.watermark, request).changed {
             self.cell = cell;
         }
     }
@@ -56,8 +56,8 @@ impl Replica {
         self.serve(&Request::Write(value));
     }
 
-    fn purged_floor(&self) -> Option<Stamp> {
-        floor_after_purge::<_, MutantRules>(&self.cell, self.floor, tombstone_ballot(&self.cell)?)
+    fn purged_watermark(&self) -> Option<Stamp> {
+        watermark_after_purge::<_, MutantRules>(&self.cell, self.watermark, tombstone_ballot(&self.cell)?)
     }
 }
 
@@ -68,7 +68,7 @@ impl System for Replica {
     fn new(_: &str, actors: usize) -> Self {
         Replica {
             cell: Cell::default(),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             history: Vec::new(),
             is_done: vec![false; actors],
         }
@@ -131,13 +131,13 @@ impl System for Replica {
                 "settle the row"
             }
             _ => {
-                self.floor = self.purged_floor()?;
-                findings.require(KEEPS_PROMISE, self.floor >= std::mem::take(&mut self.cell).promised);
+                self.watermark = self.purged_watermark()?;
+                findings.require(KEEPS_PROMISE, self.watermark >= std::mem::take(&mut self.cell).promised);
                 "purge the tombstone"
             }
         };
         let has_object = (self.cell.accepted.as_ref()).is_some_and(|value| value.content.live().is_some());
-        let is_collectable = is_unsettled(&self.cell) || self.purged_floor().is_some();
+        let is_collectable = is_unsettled(&self.cell) || self.purged_watermark().is_some();
         findings.require(
             IS_COLLECTABLE,
             has_object || is_collectable || self.cell == Cell::default(),
@@ -155,7 +155,7 @@ impl System for Replica {
         vec![
             format!("{content} at {}", self.cell.ballot().time),
             format!("promise {}", self.cell.promised.time),
-            format!("purge watermark {}", self.floor.time),
+            format!("purge watermark {}", self.watermark.time),
         ]
     }
 }

@@ -90,7 +90,7 @@ impl State {
     /// Computes the new map. Omits the merges that do not concern the object.
     fn plan(&mut self, rebuild: &Rebuild) -> Rebuilt {
         let context = RebuildContext {
-            floor: ballot(self.purged),
+            watermark: ballot(self.purged),
             forced: None,
             gate: rebuild.record.inherited_gate(&rebuild.row.state),
             now_ms: 0,

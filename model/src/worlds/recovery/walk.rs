@@ -41,7 +41,7 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<T
         if state.violation().is_some() {
             failure = Some(Failure {
                 property: PROPERTY,
-                way: Trail::walked(start_index(world, start), path, seed),
+                counterexample: Trail::walked(start_index(world, start), path, seed),
             });
             break;
         }

@@ -19,7 +19,7 @@ use trellis_spec::register::{self, Cell};
 use trellis_spec::replica::{Clock, CopyOutcome, Fencing, Operation, Outcome, Reply, Request, RowRef, Target};
 use trellis_spec::shard::{Fence, is_frozen_version, row_bound};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::floor_after_purge;
+use trellis_spec::tombstone::watermark_after_purge;
 use trellis_spec::version::{self, KeyRows, RowId, Version, VersionId};
 
 use self::events::{Event, OBJECT_KEY, SHARD, describe_cell};
@@ -55,7 +55,7 @@ pub struct State {
     rows: KeyRows<RowValue>,
     is_marked: bool,
     gate: GateState,
-    floor: Stamp,
+    watermark: Stamp,
     fence: Option<Fence>,
     lost_head: Option<RowId>,
     violated: Option<&'static str>,
@@ -115,8 +115,8 @@ impl State {
 
     fn purge(&mut self, row: RowId) {
         let cell = self.cell(row);
-        if let Some(floor) = floor_after_purge::<_, Sound>(&cell, self.floor, cell.ballot()) {
-            self.floor = floor;
+        if let Some(watermark) = watermark_after_purge::<_, Sound>(&cell, self.watermark, cell.ballot()) {
+            self.watermark = watermark;
             match row {
                 RowId::Current => self.rows.current = Cell::default(),
                 RowId::Version(id) => _ = self.rows.versions.remove(&id),
@@ -134,7 +134,7 @@ impl State {
     ) -> Outcome<Value, RowValue> {
         let mut store = KeyStore {
             gate: last.gate,
-            floor: last.floor,
+            watermark: last.watermark,
             fence: last.fence.as_ref().map(Cow::Borrowed),
             clock: CLOCK,
             mark: Some(last.is_marked),
@@ -226,7 +226,11 @@ impl State {
     fn matches_all_rows(&self, last: &State, event: &Event, reply: &Reply<Value, RowValue>) -> bool {
         if let (Event::Row(row, request), Reply::Row(register::Reply::Promise { .. }, _)) = (event, reply) {
             let mut rows = last.rows.clone();
-            rows.serve::<Sound>(last.floor, CLOCK.due_ms, &version::Request::Row(*row, request.clone()));
+            rows.serve::<Sound>(
+                last.watermark,
+                CLOCK.due_ms,
+                &version::Request::Row(*row, request.clone()),
+            );
             return rows == self.rows;
         }
         let (Event::Key(_, request), Reply::Key(response, _), None) = (event, reply, last.lost_head) else {
@@ -237,7 +241,7 @@ impl State {
             return true;
         }
         let mut rows = last.rows.clone();
-        rows.serve::<Sound>(last.floor, CLOCK.due_ms, request).response == *response && rows == self.rows
+        rows.serve::<Sound>(last.watermark, CLOCK.due_ms, request).response == *response && rows == self.rows
     }
 }
 

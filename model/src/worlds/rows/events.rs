@@ -31,7 +31,7 @@ impl World {
         self.apply(&mut next, action);
         for (index, (before, after)) in last.columns.iter().zip(&next.columns).enumerate() {
             let name = names.of(index as u8);
-            let changes = show_layout_changes(name, before.seat, after.seat).into_iter();
+            let changes = show_layout_changes(name, before.layout_state, after.layout_state).into_iter();
             events.extend(changes.map(|text| Event::Note(NoteScope::One(Party::Node(name)), text)));
         }
         for (op, (before, after)) in last.ops.iter().zip(&next.ops).enumerate() {
@@ -68,16 +68,16 @@ impl World {
         match action {
             Action::Deliver { op, column } => {
                 let reply_text = self.describe_reply(last, op, column);
-                vec![request(op, column), reply(op, column, Line::Answer, reply_text)]
+                vec![request(op, column), reply(op, column, Line::Reply, reply_text)]
             }
             Action::Serve { op, column } if self.fusion == Fusion::Apart => vec![request(op, column)],
             Action::Serve { op, column } => {
                 let reply_text = self.describe_reply(last, op, column);
-                vec![request(op, column), reply(op, column, Line::LostAnswer, reply_text)]
+                vec![request(op, column), reply(op, column, Line::LostReply, reply_text)]
             }
-            Action::Hear { op, column } => match &last.columns[usize::from(column)].slots[usize::from(op)] {
-                Slot::Replying(in_flight) => vec![reply(op, column, Line::Answer, show_reply(in_flight))],
-                Slot::Open | Slot::Served | Slot::Answered(_) => Vec::new(),
+            Action::Receive { op, column } => match &last.columns[usize::from(column)].slots[usize::from(op)] {
+                Slot::Replying(in_flight) => vec![reply(op, column, Line::Reply, show_reply(in_flight))],
+                Slot::Open | Slot::Served | Slot::Replied(_) => Vec::new(),
             },
             Action::Late { column, index } => {
                 let text = show_late(last, column, index);
@@ -87,7 +87,7 @@ impl World {
                 let text = format!("repairs row {row}");
                 vec![message(node(from), node(to), Line::Request, text)]
             }
-            Action::Patience { op }
+            Action::StragglerTimeout { op }
             | Action::Restamp { op, .. }
             | Action::GoOn { op }
             | Action::GiveUp { op }

@@ -285,7 +285,7 @@ impl World {
             forgiven: 0,
             reports: BTreeMap::new(),
             ghost: Ghost::default(),
-            verdict: Verdict::AnswersRight,
+            verdict: Verdict::ResponsesValid,
         };
         self.prepare_next_operations(&mut state);
         self.normalize(&mut state);
@@ -354,7 +354,7 @@ impl Model for World {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::always("the consistency guarantee", |_, state: &State| {
-                state.verdict == Verdict::AnswersRight
+                state.verdict == Verdict::ResponsesValid
             }),
             Property::sometimes("every request has a response", |_, state: &State| state.has_finished()),
         ];

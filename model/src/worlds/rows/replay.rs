@@ -25,7 +25,7 @@ use crate::story::walk::Replayable;
 #[derive(Clone, Debug)]
 pub struct ReplayPlan {
     /// The operations, by number. Those of one client are consecutive.
-    pub deeds: Vec<ScriptOp>,
+    pub ops: Vec<ScriptOp>,
     /// The number of object keys.
     pub keys: u8,
     /// How unconditional writes handle a newer stamp.
@@ -84,7 +84,7 @@ pub enum ReplayAction {
         heard: ReplyDelivery,
     },
     /// An operation receives a reply that was in flight.
-    Hear {
+    Receive {
         /// The operation.
         op: OpIndex,
         /// The node that sent the reply.
@@ -100,7 +100,7 @@ pub enum ReplayAction {
         asked: RequestSummary,
     },
     /// The operation's straggler timeout expires.
-    Patience(OpIndex),
+    StragglerTimeout(OpIndex),
     /// The operation's deadline passes.
     GiveUp(OpIndex),
     /// The next layout is elected. No node knows it yet.
@@ -161,7 +161,7 @@ pub enum ReplayAction {
 impl ReplayPlan {
     /// The node whose sync has this number; `None` if it is the number of a client's operation.
     pub fn syncer(&self, op: OpIndex) -> Option<u8> {
-        let sync = usize::from(op.0).checked_sub(self.deeds.len())?;
+        let sync = usize::from(op.0).checked_sub(self.ops.len())?;
         self.syncers.get(sync).copied()
     }
 }
@@ -226,7 +226,7 @@ impl World {
             collection: self.collection,
             page_limit: self.page_limit,
             clocks: state.ops.iter().take(ops.len()).map(|op| op.clock).collect(),
-            deeds: ops,
+            ops,
             beats: Vec::new(),
             verdict: state.verdict,
             block: None,
@@ -243,7 +243,7 @@ impl World {
         match step {
             Action::Deliver { op, column } => self.message(state, (op, column), names, ReplyDelivery::AtOnce),
             Action::Serve { op, column } => self.message(state, (op, column), names, ReplyDelivery::NotYet),
-            Action::Hear { op, column } => ReplayAction::Hear {
+            Action::Receive { op, column } => ReplayAction::Receive {
                 op: OpIndex(op),
                 node: node_number(names.of(column)),
             },
@@ -256,7 +256,7 @@ impl World {
                     asked: summarize(&Call::Row(*key, request.clone())),
                 }
             }
-            Action::Patience { op } => ReplayAction::Patience(OpIndex(op)),
+            Action::StragglerTimeout { op } => ReplayAction::StragglerTimeout(OpIndex(op)),
             Action::GiveUp { op } => ReplayAction::GiveUp(OpIndex(op)),
             Action::Decide if self.is_forced(state.decided + 1) => ReplayAction::Force,
             Action::Decide => ReplayAction::Decide,
@@ -331,19 +331,19 @@ fn summarize(call: &Call) -> RequestSummary {
     match call {
         Call::Row(key, request) => RequestSummary {
             row: Some(*key),
-            deed: RequestKind::of(request),
+            kind: RequestKind::of(request),
         },
         Call::Scan(_) => RequestSummary {
             row: None,
-            deed: RequestKind::Scan,
+            kind: RequestKind::Scan,
         },
         Call::Pull(Pull::Summary) => RequestSummary {
             row: None,
-            deed: RequestKind::SumUp,
+            kind: RequestKind::SumUp,
         },
         Call::Pull(Pull::Rows(_)) => RequestSummary {
             row: None,
-            deed: RequestKind::Pull,
+            kind: RequestKind::Pull,
         },
     }
 }
@@ -351,8 +351,8 @@ fn summarize(call: &Call) -> RequestSummary {
 /// The operation that a step advances.
 fn advanced_operation(step: Action) -> Option<OpIndex> {
     match step {
-        Action::Deliver { op, .. } | Action::Serve { op, .. } | Action::Hear { op, .. } => Some(OpIndex(op)),
-        Action::Patience { op } | Action::Restamp { op, .. } | Action::GiveUp { op } => Some(OpIndex(op)),
+        Action::Deliver { op, .. } | Action::Serve { op, .. } | Action::Receive { op, .. } => Some(OpIndex(op)),
+        Action::StragglerTimeout { op } | Action::Restamp { op, .. } | Action::GiveUp { op } => Some(OpIndex(op)),
         Action::GoOn { op } | Action::Inform { op, .. } => Some(OpIndex(op)),
         Action::Late { .. } | Action::Flush { .. } | Action::Crash { .. } | Action::Repair { .. } => None,
         Action::Learn { .. } | Action::Retire { .. } | Action::Drop { .. } | Action::Decide => None,
@@ -374,7 +374,7 @@ fn record_delayed(state: &State, names: &Names, op: Option<OpIndex>, delayed: &m
 
 fn finished_operations(before: &State, after: &State) -> Vec<(OpIndex, Outcome)> {
     let outcome_of = |op: &Op| match &op.progress {
-        Progress::Told { outcome, .. } => Some(outcome.clone()),
+        Progress::Responded { outcome, .. } => Some(outcome.clone()),
         Progress::Waiting | Progress::Running(_) => None,
     };
     let ops = (0u8..).zip(before.ops.iter().zip(&after.ops));
@@ -387,7 +387,7 @@ fn finished_operations(before: &State, after: &State) -> Vec<(OpIndex, Outcome)>
 fn newly_synced(before: &State, after: &State, names: &Names) -> Vec<(u8, u8)> {
     let columns = (0u8..).zip(before.columns.iter().zip(&after.columns));
     columns
-        .filter(|(_, (before, after))| before.seat.synced < after.seat.synced)
-        .map(|(column, (_, after))| (node_number(names.of(column)), after.seat.synced.0 as u8))
+        .filter(|(_, (before, after))| before.layout_state.synced < after.layout_state.synced)
+        .map(|(column, (_, after))| (node_number(names.of(column)), after.layout_state.synced.0 as u8))
         .collect()
 }

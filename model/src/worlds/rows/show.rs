@@ -22,10 +22,10 @@ impl World {
         self.apply(&mut next, action);
         let mut text = self.describe_action(last, action, names);
         for (index, (before, after)) in last.columns.iter().zip(&next.columns).enumerate() {
-            if (&before.rows, before.floor) != (&after.rows, after.floor) {
+            if (&before.rows, before.watermark) != (&after.rows, after.watermark) {
                 text += &format!("; {} now holds {}", names.of(index as u8), show_rows(after));
             }
-            for change in show_layout_changes(names.of(index as u8), before.seat, after.seat) {
+            for change in show_layout_changes(names.of(index as u8), before.layout_state, after.layout_state) {
                 text += &format!("; {change}");
             }
         }
@@ -84,11 +84,11 @@ impl World {
                     names.of(column)
                 )
             }
-            Action::Hear { op, column } => format!("#{op} receives the reply of {}", names.of(column)),
+            Action::Receive { op, column } => format!("#{op} receives the reply of {}", names.of(column)),
             Action::Late { column, index } => {
                 format!("late at {}: {}", names.of(column), show_late(last, column, index))
             }
-            Action::Patience { op } => format!("#{op} stops waiting for the others"),
+            Action::StragglerTimeout { op } => format!("#{op} stops waiting for the others"),
             Action::Restamp { op, far: false } => format!("#{op} gets a stamp just above the highest it has seen"),
             Action::Restamp { op, far: true } => format!("#{op} gets a stamp above all others"),
             Action::GiveUp { op } => format!("#{op} aborts"),
@@ -146,10 +146,10 @@ pub(super) fn show_layout_changes(name: char, before: LayoutState, after: Layout
 /// Describes the outcome of an operation, if it returned in this step.
 pub(super) fn show_response(op: usize, before: &Op, after: &Op) -> Option<String> {
     match (&before.progress, &after.progress) {
-        (Progress::Running(_), Progress::Told { outcome, .. }) => {
+        (Progress::Running(_), Progress::Responded { outcome, .. }) => {
             Some(format!("#{op} returns: {}", show_outcome(outcome)))
         }
-        (Progress::Running(_) | Progress::Waiting | Progress::Told { .. }, _) => None,
+        (Progress::Running(_) | Progress::Waiting | Progress::Responded { .. }, _) => None,
     }
 }
 
@@ -159,7 +159,7 @@ fn show_new_round(op: usize, before: &Op, after: &Op) -> Option<String> {
             let call = new.call.as_ref()?;
             Some(format!("#{op} sends to all: {}", show_call(call)))
         }
-        (Progress::Running(_) | Progress::Waiting | Progress::Told { .. }, _) => None,
+        (Progress::Running(_) | Progress::Waiting | Progress::Responded { .. }, _) => None,
     }
 }
 
@@ -305,10 +305,10 @@ pub(crate) fn show_cell(cell: &Cell<RowValue>) -> String {
 fn show_rows(column: &Column) -> String {
     let cells: Vec<String> = column.rows.iter().map(show_cell).collect();
     let cells = cells.join(" | ");
-    if column.floor == Stamp::ZERO {
+    if column.watermark == Stamp::ZERO {
         cells
     } else {
-        format!("{cells}, purge watermark {}", show_stamp(column.floor))
+        format!("{cells}, purge watermark {}", show_stamp(column.watermark))
     }
 }
 
@@ -322,7 +322,7 @@ impl fmt::Debug for State {
             if !column.durable.is_empty() && column.durable != column.rows {
                 write!(f, " (not durable)")?;
             }
-            let layout_state = column.seat;
+            let layout_state = column.layout_state;
             if layout_state.view.hi.0 > 1 {
                 write!(
                     f,
@@ -349,7 +349,7 @@ impl State {
     pub(super) fn show_progress(&self, index: usize, op: &Op, names: &[char]) -> String {
         match &op.progress {
             Progress::Waiting => "queued".to_owned(),
-            Progress::Told { outcome, .. } => show_outcome(outcome),
+            Progress::Responded { outcome, .. } => show_outcome(outcome),
             Progress::Running(Running { call: None, .. }) => "waits for a stamp".to_owned(),
             Progress::Running(Running {
                 call: Some(call),
@@ -375,6 +375,6 @@ fn show_slot(slot: &Slot) -> &'static str {
         Slot::Open => "has not handled it",
         Slot::Served => "handled it",
         Slot::Replying(_) => "is replying",
-        Slot::Answered(_) => "reply received",
+        Slot::Replied(_) => "reply received",
     }
 }

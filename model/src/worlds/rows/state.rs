@@ -46,7 +46,7 @@ pub struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
     /// All responses so far are valid.
-    AnswersRight,
+    ResponsesValid,
     /// The history violates the specification.
     NotLinearizable,
     /// A response had an older version than an earlier response.
@@ -60,7 +60,7 @@ pub enum Verdict {
 impl Display for Verdict {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Verdict::AnswersRight => "all client results are valid",
+            Verdict::ResponsesValid => "all client results are valid",
             Verdict::NotLinearizable => "no order of effects explains the client results",
             Verdict::WentBack => "a response has an older version than one before it",
             Verdict::Bodiless => "a value without its body was returned or stored",
@@ -120,21 +120,21 @@ pub struct Column {
     /// Whether it has failed permanently.
     pub dead: bool,
     /// Its knowledge of layouts.
-    pub seat: LayoutState,
+    pub layout_state: LayoutState,
     /// The knowledge that survives a crash; `None` if changes are durable immediately.
-    pub durable_seat: Option<LayoutState>,
+    pub durable_layout_state: Option<LayoutState>,
     /// Rows that it has read in advance for a later reply, or its backup.
     pub snapshot: Option<Vec<Cell<RowValue>>>,
     /// Its rows as requests see them.
     pub rows: Vec<Cell<RowValue>>,
     /// Its purge watermark.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// The tombstones that it has held at some time, and so may have reported. Tracked only with a single layout.
     pub past_tombstones: Vec<(Key, Stamp)>,
     /// The rows that survive a crash; empty if changes are durable immediately.
     pub durable: Vec<Cell<RowValue>>,
     /// The purge watermark that survives a crash; unused if changes are durable immediately.
-    pub durable_floor: Stamp,
+    pub durable_watermark: Stamp,
     /// Requests of finished rounds that can still arrive.
     pub late: Vec<(View, Key, Request<RowValue>)>,
     /// The state of each operation's current request at this replica.
@@ -151,7 +151,7 @@ pub enum Slot {
     /// The request was served, and the reply is in flight.
     Replying(CallReply),
     /// The coordinator has received the reply.
-    Answered(CallReply),
+    Replied(CallReply),
 }
 
 /// One operation.
@@ -175,7 +175,7 @@ pub enum Progress {
     /// The operation has a coordinator.
     Running(Running),
     /// The client has received a response.
-    Told {
+    Responded {
         /// The outcome.
         outcome: Outcome,
         /// The operations that had a definite result when this one started, as a bit set.
@@ -205,7 +205,7 @@ pub struct Running {
     /// The operations that had a definite result when this one started, as a bit set; `None` if it has not started.
     pub after: Option<u16>,
     /// The lowest stamp that it may return, if histories are checked by stamps.
-    pub floor: Stamp,
+    pub watermark: Stamp,
     /// If set, it waits for a stamp above this one.
     pub pending: Option<Stamp>,
     /// Whether this is a sync that has raised its node's purge watermark, and can continue at any time.
@@ -217,13 +217,13 @@ impl Column {
         let durable = if disks == Disks::Immediate { 0 } else { rows };
         Column {
             dead,
-            seat: layout_state,
-            durable_seat: (disks != Disks::Immediate).then_some(layout_state),
+            layout_state,
+            durable_layout_state: (disks != Disks::Immediate).then_some(layout_state),
             snapshot: None,
             rows: vec![Cell::default(); rows],
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             past_tombstones: Vec::new(),
-            durable_floor: Stamp::ZERO,
+            durable_watermark: Stamp::ZERO,
             durable: vec![Cell::default(); durable],
             late: Vec::new(),
             slots: vec![Slot::Open; ops],
@@ -234,14 +234,14 @@ impl Column {
 impl State {
     /// Whether every operation of the script has returned.
     pub fn has_finished(&self) -> bool {
-        let is_finished = |op: &Op| matches!(op.progress, Progress::Told { .. }) || op.is_sync;
+        let is_finished = |op: &Op| matches!(op.progress, Progress::Responded { .. }) || op.is_sync;
         self.ops.iter().all(is_finished)
     }
 
     /// The outcomes of the operations that have returned.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.ops.iter().filter_map(|op| match &op.progress {
-            Progress::Told { outcome, .. } => Some(outcome),
+            Progress::Responded { outcome, .. } => Some(outcome),
             Progress::Waiting | Progress::Running(_) => None,
         })
     }
@@ -253,14 +253,14 @@ impl State {
     pub(super) fn running(&self, op: usize) -> Option<&Running> {
         match &self.ops[op].progress {
             Progress::Running(running) => Some(running),
-            Progress::Waiting | Progress::Told { .. } => None,
+            Progress::Waiting | Progress::Responded { .. } => None,
         }
     }
 
     pub(super) fn running_mut(&mut self, op: usize) -> Option<&mut Running> {
         match &mut self.ops[op].progress {
             Progress::Running(running) => Some(running),
-            Progress::Waiting | Progress::Told { .. } => None,
+            Progress::Waiting | Progress::Responded { .. } => None,
         }
     }
 }

@@ -12,7 +12,7 @@ pub struct RequestSummary {
     /// The row; `None` if the request does not address a single object's row.
     pub row: Option<Key>,
     /// The kind of request.
-    pub deed: RequestKind,
+    pub kind: RequestKind,
 }
 
 /// The kind of a request to a replica.

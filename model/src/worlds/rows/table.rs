@@ -28,15 +28,15 @@ impl World {
                 .filter(|(applies, _)| *applies)
                 .map(|(_, note)| *note)
                 .collect();
-            if column.floor != Stamp::ZERO {
-                notes += &format!(" (purge watermark {})", show_stamp(column.floor));
+            if column.watermark != Stamp::ZERO {
+                notes += &format!(" (purge watermark {})", show_stamp(column.watermark));
             }
             let mut line = vec![format!("{}{notes}", names.of(*index))];
             line.extend(column.rows.iter().map(show_cell));
             line.resize(head.len() - usize::from(has_view_column), String::new());
             if has_view_column {
-                let synced = column.seat.synced.0;
-                line.push(format!("{}, synced for {synced}", show_view(column.seat.view)));
+                let synced = column.layout_state.synced.0;
+                line.push(format!("{}, synced for {synced}", show_view(column.layout_state.view)));
             }
             line
         });

@@ -243,7 +243,7 @@ impl StepContext<'_> {
                 attempt.on_reply(self.endpoint.round, from, reply)
             }
             Event::NewMap | Event::NewView => attempt.on_view(self.quorum(row.key_name())),
-            Event::Timeout => attempt.on_patience(),
+            Event::Timeout => attempt.on_straggler_timeout(),
             Event::Start | Event::Reply(..) | Event::Advance | Event::Crash => Step::Wait,
         };
         self.perform(attempt, row, step)

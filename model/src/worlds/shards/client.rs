@@ -245,7 +245,7 @@ impl Operation {
                     }
                     ConditionalOutcome::Refused(found) => Outcome::Refused(writer(found.as_ref())),
                     ConditionalOutcome::Gated | ConditionalOutcome::Unknown => Outcome::Unknown,
-                    ConditionalOutcome::Unreached => Outcome::Nothing,
+                    ConditionalOutcome::NoQuorum => Outcome::Nothing,
                 }
             }),
             Operation::Read(row, read) => drive(read, *row, false, context, event).map(|outcome| match outcome {
@@ -253,7 +253,7 @@ impl Operation {
                     token = Some((*row, Token::of::<_, MutantRules>(found.as_ref())));
                     Outcome::Found(writer(found.as_ref()))
                 }
-                ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unknown,
+                ReadOutcome::Gated | ReadOutcome::NoQuorum => Outcome::Unknown,
             }),
             Operation::Inquire(row, inquiry) => drive(inquiry, *row, false, context, event).map(|finding| {
                 context.state.is_dead = matches!(finding, Finding::Dead(_));

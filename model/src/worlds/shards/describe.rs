@@ -135,7 +135,7 @@ impl Narrated for ShardWorld {
             Action::Remove { replica, row } => {
                 Party::node(replica).note(format!("removes {}, which has departed", nth_row(last, replica, row)))
             }
-            Action::RaiseFloor(replica) => Party::node(replica).note("purges a tombstone of another bucket"),
+            Action::RaiseWatermark(replica) => Party::node(replica).note("purges a tombstone of another bucket"),
             Action::Restart(replica) => Party::node(replica).note("restarts, and loses its ledger"),
         }]
     }
@@ -173,7 +173,7 @@ fn request(message: &Message) -> String {
         Call::Pull(..) | Call::PullAll(_) => "pull".to_owned(),
         Call::Scan(_) => "list".to_owned(),
         Call::SetGate(gate) => format!("set the gate to {}", words(&gate.gate)),
-        Call::Floor => "read the purge watermark".to_owned(),
+        Call::Watermark => "read the purge watermark".to_owned(),
         Call::ReadFence => "read the fence".to_owned(),
     };
     let fence = (message.header.as_ref()).map(|header| format!(", fence {}", header.fence.version));
@@ -220,7 +220,7 @@ fn contents(replica: &Replica) -> impl Iterator<Item = String> {
     let cells = (replica.rows()).map(|(id, cell)| format!("key {} {}", id.key, text::cell(id.id, cell)));
     let others = [
         replica.fence.as_ref().map(|fence| format!("fence {}", fence.version)),
-        (replica.floor != Stamp::ZERO).then(|| format!("purge watermark {}", stamp(replica.floor))),
+        (replica.watermark != Stamp::ZERO).then(|| format!("purge watermark {}", stamp(replica.watermark))),
         (replica.gate.ballot != Stamp::ZERO).then(|| format!("gate {}", words(&replica.gate.gate))),
         (replica.view != View::Old).then(|| layouts(replica.view).to_owned()),
         (replica.entered.0 > 1).then(|| if replica.is_open() { "open" } else { "not open" }.to_owned()),

@@ -1,7 +1,7 @@
 //! Two keys whose range moves between shards, with the rules of [`trellis_spec::shard`] and the protocols that run on
 //! them.
 //!
-//! The bucket's *map* lists its shards. Each replica stores a fence, a gate and a purge watermark (`floor`), and a
+//! The bucket's *map* lists its shards. Each replica stores a fence, a gate and a purge watermark, and a
 //! request's *header* carries all three. A *mover* transfers a range in *stages*; in the *joint* stage, a request needs
 //! quorums in both shards. See `docs/design/sharding.md`.
 //!
@@ -171,7 +171,7 @@ pub enum Action {
         row: usize,
     },
     /// The replica purges a recent tombstone of another bucket.
-    RaiseFloor(usize),
+    RaiseWatermark(usize),
     /// The replica restarts, and loses its ledger.
     Restart(usize),
 }
@@ -183,7 +183,7 @@ pub enum Fate {
     Received,
     /// It is served, and the response is lost.
     ResponseLost,
-    /// The replica crashes after it has stored the header's gate and floor.
+    /// The replica crashes after it has stored the header's gate and watermark.
     CrashBeforeFence,
     /// The replica crashes after it has stored the whole header.
     CrashAfterFence,

@@ -22,8 +22,8 @@ type Page = TransferPage<Row, Value>;
 pub(super) struct Mover {
     /// The index of the current step of the stage.
     step: usize,
-    /// The highest floor on a quorum of the source.
-    floor: Stamp,
+    /// The highest watermark on a quorum of the source.
+    watermark: Stamp,
     phase: Phase,
 }
 
@@ -70,13 +70,13 @@ impl Mover {
                 outcome => outcome.is_some(),
             },
             (_, Event::NewView) => self.enter(context, self.phase.clone()),
-            (Phase::Fencing(shard, floors), Event::Reply(from, Reply::Stamp(floor))) => {
-                floors.insert(from, floor);
-                if !is_quorum(context.sets(*shard), |node| floors.contains_key(&node)) {
+            (Phase::Fencing(shard, watermarks), Event::Reply(from, Reply::Stamp(watermark))) => {
+                watermarks.insert(from, watermark);
+                if !is_quorum(context.sets(*shard), |node| watermarks.contains_key(&node)) {
                     return false;
                 }
                 if *shard == source && is_precopy {
-                    self.floor = floors.values().copied().max().unwrap_or_default();
+                    self.watermark = watermarks.values().copied().max().unwrap_or_default();
                 }
                 self.next_step(context)
             }
@@ -102,7 +102,7 @@ impl Mover {
             }
             (Phase::Changing, Event::Advance) => {
                 let change = match moving.stage {
-                    Stage::Copying => Change::Join(self.floor),
+                    Stage::Copying => Change::Join(self.watermark),
                     Stage::Joint => Change::Commit(None),
                     Stage::Moved | Stage::Abandoned => Change::Finish,
                 };
@@ -157,9 +157,9 @@ impl Mover {
         let moving = current_move(context);
         (self.phase, context.endpoint.round) = (phase, 0);
         match &mut self.phase {
-            Phase::Fencing(shard, floors) => {
-                floors.clear();
-                context.send_to_shard(*shard, Call::Floor);
+            Phase::Fencing(shard, watermarks) => {
+                watermarks.clear();
+                context.send_to_shard(*shard, Call::Watermark);
             }
             Phase::Pulling(from, pages) => {
                 pages.clear();

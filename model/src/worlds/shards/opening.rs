@@ -45,7 +45,7 @@ impl ShardWorld {
                 replicas.push(Arc::new(Replica {
                     shard,
                     keys: [initial_rows(has_legacy_object), KeyRows::default()],
-                    floor: Stamp::ZERO,
+                    watermark: Stamp::ZERO,
                     gate: self.versions().map(VersionWorld::initial_gate).unwrap_or_default(),
                     fence: None,
                     view: View::Old,

@@ -117,7 +117,7 @@ impl Repair {
                 from,
                 trace::reply(&reply, &mut Stored::of_object),
             ),
-            (Phase::Syncing, Event::Timeout) => SyncInput::Patience,
+            (Phase::Syncing, Event::Timeout) => SyncInput::StragglerTimeout,
             (Phase::Syncing, Event::NewMap) => {
                 self.router.on_resharded(shard_id(self.shard), shard_id(0));
                 match self.route(context, Stamp::ZERO) {
@@ -199,9 +199,9 @@ impl Repair {
                     context.send(self.shard, &self.sync.sources().pull_nodes(), None, Call::PullAll(from));
                     return false;
                 }
-                SyncStep::Raise(floor) => {
+                SyncStep::Raise(watermark) => {
                     let local = self.local_replica(context);
-                    (local.floor, local.raised) = (local.floor.max(floor), local.entered);
+                    (local.watermark, local.raised) = (local.watermark.max(watermark), local.entered);
                     SyncInput::Raised
                 }
                 SyncStep::Copy(rows) => return self.await_local_step(context, Phase::Copying(rows, Vec::new())),

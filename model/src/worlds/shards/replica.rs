@@ -52,13 +52,13 @@ pub(super) enum View {
 pub(super) struct Replica {
     pub(super) shard: usize,
     pub(super) keys: [KeyRows<Object>; 2],
-    pub(super) floor: Stamp,
+    pub(super) watermark: Stamp,
     pub(super) gate: GateState,
     pub(super) fence: Option<Fence>,
     pub(super) view: View,
     /// The layout in which it entered the partition.
     pub(super) entered: LayoutVersion,
-    /// The layout for which a sync has raised its floor.
+    /// The layout for which a sync has raised its watermark.
     pub(super) raised: LayoutVersion,
     /// The newest layout for which it is synced.
     pub(super) synced: LayoutVersion,
@@ -85,7 +85,7 @@ pub(super) enum Call {
     /// Lists all objects of the shard from this key on, whether or not the shard serves them.
     Scan(RowKey),
     SetGate(GateState),
-    Floor,
+    Watermark,
     /// A request for a page of a range that is moving to another shard. Every page has one row.
     Pull(Option<Row>, KeySpan),
     Copy(Row, Accepted<Value>),
@@ -106,7 +106,7 @@ pub(super) enum Reply {
     Scanned(Scanned<u8, Value>),
     /// Whether the request had the intended effect.
     Done(bool),
-    /// A floor, or a reported ballot.
+    /// A watermark, or a reported ballot.
     Stamp(Stamp),
     Pulled(Pulled<Row, Value>),
     Page(Pulled<Slot, Stored>),
@@ -146,13 +146,13 @@ impl Message {
                 let mover = header.map(|header| (header.fence.shard, header.fence.version));
                 (Some(*row), Operation::Copy { value, mover })
             }
-            Call::Scan(_) | Call::Floor | Call::Pull(..) => (Some(Row::object(0)), Operation::Enter),
+            Call::Scan(_) | Call::Watermark | Call::Pull(..) => (Some(Row::object(0)), Operation::Enter),
             Call::SetGate(_) | Call::Report(_) | Call::Purge(..) => (None, Operation::Enter),
             Call::ReadFence | Call::PullAll(_) | Call::Digest(_) => (None, Operation::Enter),
         };
         StepRequest {
             view: self.view,
-            needs_floor: !matches!(*self.call, Call::PullAll(_) | Call::Digest(_)),
+            needs_watermark: !matches!(*self.call, Call::PullAll(_) | Call::Digest(_)),
             header,
             row,
             operation,
@@ -164,7 +164,7 @@ impl Message {
         match &*self.call {
             Call::Key(_, _, Request::Row(_, request)) => !matches!(request, register::Request::Read(_)),
             Call::SetGate(_) | Call::Copy(..) | Call::Purge(..) => true,
-            Call::Key(..) | Call::Scan(_) | Call::Floor | Call::Pull(..) => false,
+            Call::Key(..) | Call::Scan(_) | Call::Watermark | Call::Pull(..) => false,
             Call::ReadFence | Call::PullAll(_) | Call::Report(_) | Call::Digest(_) => false,
         }
     }
@@ -276,7 +276,7 @@ impl Replica {
                 }
                 Reply::Done(self.gate == *gate)
             }
-            Call::Floor => Reply::Stamp(self.floor),
+            Call::Watermark => Reply::Stamp(self.watermark),
             Call::Pull(from, keys) => self.pull(*from, keys),
         })
     }
@@ -295,15 +295,19 @@ impl Replica {
         let rows = self
             .rows()
             .filter(|(row, _)| Some(*row) >= from && keys.contains(row.key_name()));
-        Reply::Pulled(pulled_rows(rows.map(|(row, cell)| (row, cell.clone())), self.floor, 1))
+        Reply::Pulled(pulled_rows(
+            rows.map(|(row, cell)| (row, cell.clone())),
+            self.watermark,
+            1,
+        ))
     }
 
     fn purge(&mut self, row: Row, ballot: Stamp) -> bool {
-        let purged = |cell| tombstone::floor_after_purge::<_, MutantRules>(cell, self.floor, ballot);
-        let Some(floor) = self.cell(row).and_then(purged) else {
+        let purged = |cell| tombstone::watermark_after_purge::<_, MutantRules>(cell, self.watermark, ballot);
+        let Some(watermark) = self.cell(row).and_then(purged) else {
             return false;
         };
-        self.floor = floor;
+        self.watermark = watermark;
         self.set(row, None);
         if let Some(ledger) = &mut self.ledger {
             Arc::make_mut(ledger).record_purge(&row.stored_key(self.shard));

@@ -1,6 +1,6 @@
 //! The moves, faults and bounds of a world.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *mover*, *header* and *floor*.
+//! [`shards`](crate::worlds::shards) defines *map*, *mover*, *header* and *watermark*.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ pub struct Setup {
     pub crashes: bool,
     /// There are two movers, and two repairs can run concurrently.
     pub duplicates: bool,
-    /// Replicas purge tombstones. With `crashes`, other buckets also raise the floors.
+    /// Replicas purge tombstones. With `crashes`, other buckets also raise the watermarks.
     pub purges: bool,
     /// Whether and how local reads are checked.
     pub local: Option<LocalReads>,

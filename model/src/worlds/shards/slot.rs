@@ -88,16 +88,16 @@ impl Replica {
         let objects = (self.rows()).map(|(row, cell)| (Slot::Object(row), trace::cell(cell, &mut Stored::of_object)));
         let all = fence.into_iter().chain(gate).chain(objects);
         let mut rows: Vec<_> = all.filter(|(slot, _)| Some(*slot) >= from).collect();
-        let (control_rows, floor) = (
+        let (control_rows, watermark) = (
             rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count(),
-            self.floor,
+            self.watermark,
         );
         if node == SHORT_PAGE_NODE && from < Some(CONTROL_SLOTS.end) {
             rows.truncate(control_rows);
             let bound = Some(CONTROL_SLOTS.end);
-            return Pulled { rows, bound, floor };
+            return Pulled { rows, bound, watermark };
         }
-        pulled_rows(rows, floor, control_rows + 1)
+        pulled_rows(rows, watermark, control_rows + 1)
     }
 
     /// Stores a row that a sync copies, or returns the promise that prevents it.

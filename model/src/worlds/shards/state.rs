@@ -107,7 +107,7 @@ impl ShardWorld {
                         .enumerate()
                         .filter(|(_, (row, _))| stored.has_departed(*row));
                     actions.extend(departed.map(|(row, _)| Action::Remove { replica, row }));
-                    actions.extend((Some(stored.floor) < highest).then_some(Action::RaiseFloor(replica)));
+                    actions.extend((Some(stored.watermark) < highest).then_some(Action::RaiseWatermark(replica)));
                     actions.extend((self.setup.crashes && stored.ledger.is_some()).then_some(Action::Restart(replica)));
                 }
             }
@@ -312,7 +312,9 @@ impl ShardWorld {
                 let (row, _) = stored.rows().nth(row).expect("the replica has the row");
                 stored.set(row, None);
             }
-            Action::RaiseFloor(replica) => Arc::make_mut(&mut state.replicas[replica]).floor = state.highest_ballot(),
+            Action::RaiseWatermark(replica) => {
+                Arc::make_mut(&mut state.replicas[replica]).watermark = state.highest_ballot()
+            }
             Action::Restart(replica) => Arc::make_mut(&mut state.replicas[replica]).ledger = None,
         }
         let has_new_response = responses(state) > before;

@@ -29,9 +29,9 @@ pub(super) type Position<'a> = (&'a Partition, NodeId);
 #[derive(Clone, Copy)]
 pub(super) struct StepRequest<'a> {
     pub(super) view: View,
-    /// Whether the replica must have obtained its floor before it serves the request. The requests of a sync do not
+    /// Whether the replica must have obtained its watermark before it serves the request. The requests of a sync do not
     /// need that.
-    pub(super) needs_floor: bool,
+    pub(super) needs_watermark: bool,
     pub(super) header: Option<&'a Header>,
     /// The row that the request addresses, and that the fence applies to.
     pub(super) row: Option<Row>,
@@ -51,7 +51,7 @@ impl StepRequest<'_> {
     /// The input of the step for a replica of `shard` in this fencing state.
     pub(super) fn at(&self, shard: usize, state: FencingState) -> Request<'_, Value, Object> {
         Request {
-            fencing: fencing(state, self.view.layouts(), self.needs_floor),
+            fencing: fencing(state, self.view.layouts(), self.needs_watermark),
             header: self.header,
             target: Target {
                 shard: self.row.map(|_| shard_id(shard)),
@@ -75,7 +75,7 @@ impl Replica {
                 raised: self.raised,
             },
             gate: self.gate,
-            floor: self.floor,
+            watermark: self.watermark,
             fence: self.fence.as_ref().map(Cow::Borrowed),
             clock: lenient_clock(self.clock_ms),
             row_key,
@@ -99,11 +99,13 @@ impl Replica {
                 ..self.key_store(row, &row_key)
             };
             let outcome = store.serve(&request.at(shard, self.fencing_state(position)));
-            let KeyStore { gate, floor, fence, .. } = store;
+            let KeyStore {
+                gate, watermark, fence, ..
+            } = store;
             if let Some(Cow::Owned(adopted)) = fence {
                 self.fence = Some(adopted);
             }
-            (self.gate, self.floor) = (gate, floor);
+            (self.gate, self.watermark) = (gate, watermark);
             match outcome {
                 Err(Interruption::Reject(Rejection::Refused(Refusal::NeedLayout(_)))) => self.view = View::Both,
                 Err(Interruption::Adopt(Adoption::View(_))) => self.view = View::New,
@@ -123,7 +125,7 @@ impl Replica {
     pub(super) fn copy(&mut self, position: Position<'_>, row: Row, value: &Accepted<Value>) -> Result<(), Stamp> {
         let request = StepRequest {
             view: self.view,
-            needs_floor: false,
+            needs_watermark: false,
             header: None,
             row: Some(row),
             operation: Operation::Copy { value, mover: None },

@@ -56,7 +56,7 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trai
         if state.violated.is_some() {
             failure = Some(Failure {
                 property: PROPERTY,
-                way: Trail::walked(world.init_states().len() + order, path, seed),
+                counterexample: Trail::walked(world.init_states().len() + order, path, seed),
             });
             break;
         }
@@ -144,7 +144,7 @@ fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
         Action::Timeout(_) => 20,
         Action::Crash(_) => 6,
         Action::Start { .. } | Action::StartRepair { .. } | Action::StartPurge { .. } | Action::StartMove => 1,
-        Action::DeliverLate(_) | Action::Abandon | Action::AdvanceLayout(_) | Action::RaiseFloor(_) => 1,
+        Action::DeliverLate(_) | Action::Abandon | Action::AdvanceLayout(_) | Action::RaiseWatermark(_) => 1,
         Action::Restart(_) => 1,
     }
 }

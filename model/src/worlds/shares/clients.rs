@@ -21,7 +21,7 @@ pub(super) fn store(script: &Script, state: &mut State, index: usize, version: u
     let is_current = matches!(*write, Version::Placing { view, .. } if view == node.view);
     require(is_current || *write == Version::Stored || script.has_late_stores)?;
     require(script.layouts.view(node.view).members.has(index))?;
-    require(!node.is_locked() || MutantRules::lacks(Flaw::TrimUnlocked))?;
+    require(!node.is_locked() || MutantRules::has_flaw(Flaw::TrimUnlocked))?;
     node.references.set(version, true);
     if node.is_full && !data.is_empty() {
         return Some(());

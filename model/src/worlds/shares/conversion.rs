@@ -36,7 +36,7 @@ pub(super) fn cut(script: &Script, state: &mut State, index: usize, version: usi
         if !verified.has_copy() {
             node.corrupt = node.corrupt | piece;
         }
-        if MutantRules::lacks(Flaw::CutUnsynced) {
+        if MutantRules::has_flaw(Flaw::CutUnsynced) {
             node.volatile = node.volatile | piece;
         }
     }

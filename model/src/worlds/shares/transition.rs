@@ -96,7 +96,9 @@ pub(super) fn adopt(script: &Script, state: &mut State, index: usize, setting: S
     let version = next_pending(node)?;
     let needed = script.needed(state, index, &[version], setting)?;
     let has_data = share::is_synced_with::<MutantRules>(node.stored, needed);
-    require(!node.is_locked() || MutantRules::lacks(Flaw::SyncUnlocked) && has_data && node.references.has(version))?;
+    require(
+        !node.is_locked() || MutantRules::has_flaw(Flaw::SyncUnlocked) && has_data && node.references.has(version),
+    )?;
     let is_reported = node.sync.with_data.has(version);
     let is_required = state.versions[version] != Version::Dead
         && share::must_wait_for_block::<MutantRules>(is_reported, None, Repliers::Fewer, is_found_live(state, version));

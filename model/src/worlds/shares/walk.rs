@@ -45,7 +45,7 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
         if let Some(property) = violated(&state, true) {
             failure = Some(Failure {
                 property: property.name,
-                way: Trail::walked(0, shortened(world, property, path), seed),
+                counterexample: Trail::walked(0, shortened(world, property, path), seed),
             });
             break;
         }

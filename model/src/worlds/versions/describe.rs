@@ -98,7 +98,7 @@ impl Narrated for VersionWorld {
             Action::Purge { replica, tombstone } => {
                 vec![Party::node(replica).note(format!("purges {}", row(last.purgeable[tombstone].0)))]
             }
-            Action::RaiseFloor(replica) => vec![Party::node(replica).note("purges a tombstone of another key")],
+            Action::RaiseWatermark(replica) => vec![Party::node(replica).note("purges a tombstone of another key")],
         }
     }
 
@@ -159,9 +159,10 @@ fn optional_value(accepted: Option<&Accepted<Version<Object>>>) -> String {
 
 fn rows(replica: &Replica) -> impl Iterator<Item = String> {
     let cells = replica.row_ids().filter_map(|id| Some(cell(id, replica.cell(id)?)));
-    let floor = (replica.floor != Stamp::ZERO).then(|| format!("purge watermark = {}", stamp(replica.floor)));
+    let watermark =
+        (replica.watermark != Stamp::ZERO).then(|| format!("purge watermark = {}", stamp(replica.watermark)));
     let gate = (replica.gate.ballot != Stamp::ZERO).then(|| format!("gate = {}", words(&replica.gate.gate)));
-    cells.chain(floor).chain(gate)
+    cells.chain(watermark).chain(gate)
 }
 
 pub(crate) fn response(response: &Response<Object>) -> String {

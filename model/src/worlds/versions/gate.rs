@@ -132,7 +132,7 @@ impl StaleOperation {
                         Outcome::Completed
                     }
                     ConditionalOutcome::Refused(row) => Outcome::PreconditionFailed(version(row)),
-                    ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::Unreached => {
+                    ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::NoQuorum => {
                         Outcome::Unknown
                     }
                 }
@@ -142,7 +142,7 @@ impl StaleOperation {
                     *ballot = row.as_ref().map(|row| row.ballot);
                     Outcome::Found(version(row))
                 }
-                ReadOutcome::Found(_) | ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unavailable,
+                ReadOutcome::Found(_) | ReadOutcome::Gated | ReadOutcome::NoQuorum => Outcome::Unavailable,
             }),
         }
     }

@@ -89,11 +89,11 @@ impl VersionWorld {
             transition.unsynced = state.replicas.iter().flat_map(|replica| replica.row_ids()).collect();
             transition.unsynced.sort_unstable();
             transition.unsynced.dedup();
-            // A new owner serves no request before it has adopted the gates and the floors.
+            // A new owner serves no request before it has adopted the gates and the watermarks.
             let gates = state.replicas.iter().map(|replica| replica.gate);
             let gate = gates.max_by_key(|gate| gate.ballot).unwrap_or_default();
             Arc::make_mut(&mut state.replicas[NEW_OWNER]).gate = gate;
-            adopt_floors(state, &[0, 1, 2]);
+            adopt_watermarks(state, &[0, 1, 2]);
         } else {
             transition.view = View::New;
         }
@@ -108,7 +108,7 @@ impl VersionWorld {
 pub(super) fn sync_row(state: &mut State, index: usize, excluded: usize) {
     let row = state.transition.unsynced.remove(index);
     let sources = [(excluded + 1) % REPLICAS, (excluded + 2) % REPLICAS];
-    adopt_floors(state, &sources);
+    adopt_watermarks(state, &sources);
     let cell = |replica: usize| state.replicas[replica].cell(row).cloned().unwrap_or_default();
     let [first, second] = sources.map(cell);
     if first.ballot() == second.ballot() && !first.has_open_promise() && !second.has_open_promise() {
@@ -127,13 +127,13 @@ fn all_of(replicas: impl IntoIterator<Item = usize>) -> ReplicaSets {
     ReplicaSets::new(replicas.into_iter().map(|index| vec![NodeId(index as u64)]).collect())
 }
 
-fn adopt_floors(state: &mut State, sources: &[usize]) {
-    let floors = sources
+fn adopt_watermarks(state: &mut State, sources: &[usize]) {
+    let watermarks = sources
         .iter()
         .chain(&[NEW_OWNER])
-        .map(|index| state.replicas[*index].floor);
-    let floor = floors.max().unwrap_or_default();
-    Arc::make_mut(&mut state.replicas[NEW_OWNER]).floor = floor;
+        .map(|index| state.replicas[*index].watermark);
+    let watermark = watermarks.max().unwrap_or_default();
+    Arc::make_mut(&mut state.replicas[NEW_OWNER]).watermark = watermark;
 }
 
 /// Settles a row on both sources and the new owner, and returns whether that succeeded.

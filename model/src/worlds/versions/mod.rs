@@ -68,7 +68,7 @@ pub struct Setup {
     pub times_out: bool,
     /// A replica can crash after responding, and then keeps only what it has committed.
     pub crashes: bool,
-    /// Replicas purge tombstones, including those of other keys, which raises their floors.
+    /// Replicas purge tombstones, including those of other keys, which raises their watermarks.
     pub purges: bool,
     /// A coordinator can learn of a second active layout, in which an empty replica replaces the first one.
     pub changes_view: bool,
@@ -145,7 +145,7 @@ pub enum Action {
         tombstone: usize,
     },
     /// The replica purges a recent tombstone of another key.
-    RaiseFloor(usize),
+    RaiseWatermark(usize),
 }
 
 impl fmt::Display for Setup {
@@ -245,7 +245,7 @@ impl VersionWorld {
                 let is_stored = stored.cell(*row).and_then(tombstone::tombstone_ballot) == Some(*ballot);
                 actions.extend(is_stored.then_some(Action::Purge { replica, tombstone }));
             }
-            actions.extend((stored.floor < state.highest_ballot()).then_some(Action::RaiseFloor(replica)));
+            actions.extend((stored.watermark < state.highest_ballot()).then_some(Action::RaiseWatermark(replica)));
         }
         if self.setup.syncs {
             actions.extend(state.transition.actions());

@@ -19,7 +19,7 @@ use crate::worlds::key_store::{KeyStore, commit, lenient_clock};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
     pub(super) rows: KeyRows<Object>,
-    pub(super) floor: Stamp,
+    pub(super) watermark: Stamp,
     pub(super) gate: GateState,
     clock_ms: u64,
     /// Whether it returns only one stamped row per scan.
@@ -31,7 +31,7 @@ impl Replica {
         let is_fast = setup.has_fast_clock && index == 0;
         Replica {
             rows: initial_rows(index < setup.legacy_replicas),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             gate: setup.initial_gate(),
             clock_ms: if is_fast { RETAIN_UNTIL_MS } else { NOW_MS },
             cuts_scans: setup.cuts_scans && index == 1,
@@ -58,7 +58,7 @@ impl Replica {
         versions.chain([RowId::Current])
     }
 
-    /// Whether a request can change this replica, now or later. Promises and floors never fall.
+    /// Whether a request can change this replica, now or later. Promises and watermarks never fall.
     pub(super) fn can_be_changed_by(&self, request: &Request<Object>) -> bool {
         let Request::Row(row, request) = request else {
             return false;
@@ -114,7 +114,7 @@ fn step(
 ) -> Reply<Version<Object>, Object> {
     let mut store = KeyStore {
         gate: replica.gate,
-        floor: replica.floor,
+        watermark: replica.watermark,
         clock: lenient_clock(replica.clock_ms),
         page_rows: if replica.cuts_scans { 1 } else { usize::MAX },
         ..KeyStore::new(&replica.rows, row)

@@ -272,15 +272,15 @@ impl VersionWorld {
             Action::Purge { replica, tombstone } => {
                 let (row, ballot) = state.purgeable[tombstone];
                 let replica = Arc::make_mut(&mut state.replicas[replica]);
-                let purged = |cell| tombstone::floor_after_purge::<_, MutantRules>(cell, replica.floor, ballot);
-                if let Some(floor) = replica.cell(row).and_then(purged) {
-                    replica.floor = floor;
+                let purged = |cell| tombstone::watermark_after_purge::<_, MutantRules>(cell, replica.watermark, ballot);
+                if let Some(watermark) = replica.cell(row).and_then(purged) {
+                    replica.watermark = watermark;
                     replica.set(row, None);
                 }
             }
-            Action::RaiseFloor(replica) => {
-                let floor = state.highest_ballot().max(state.replicas[replica].floor);
-                Arc::make_mut(&mut state.replicas[replica]).floor = floor;
+            Action::RaiseWatermark(replica) => {
+                let watermark = state.highest_ballot().max(state.replicas[replica].watermark);
+                Arc::make_mut(&mut state.replicas[replica]).watermark = watermark;
             }
         }
         let replicas = &state.replicas;

@@ -91,7 +91,7 @@ fn on_row(
             register::Input::Reply(round, from, reply)
         }
         Input::Response(_, _, Response::Scan(_)) => return Step::Wait,
-        Input::Timeout => register::Input::Patience,
+        Input::Timeout => register::Input::StragglerTimeout,
         Input::View(sets) => register::Input::View(sets),
         Input::Deadline => register::Input::Deadline,
     };

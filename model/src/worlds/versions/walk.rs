@@ -58,7 +58,7 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<Tr
             let start = start_index(world, &world.initial_state(&ranks));
             failure = Some(Failure {
                 property: guarantee.name(),
-                way: Trail::walked(start, walk.path, seed),
+                counterexample: Trail::walked(start, walk.path, seed),
             });
             break;
         }
@@ -90,7 +90,7 @@ impl Walk<'_> {
             let actor = self.pick(&enabled, |actor| weights[actor]);
             if actor == ops {
                 let action = self.pick(&background, |action| match action {
-                    Action::RaiseFloor(_) => 1,
+                    Action::RaiseWatermark(_) => 1,
                     Action::Deliver { .. }
                     | Action::DeliverAndCrash { .. }
                     | Action::LoseResponse { .. }
@@ -138,7 +138,7 @@ impl Walk<'_> {
                 | Action::Purge { .. }
                 | Action::AdvanceLayout
                 | Action::Sync { .. }
-                | Action::RaiseFloor(_) => 2,
+                | Action::RaiseWatermark(_) => 2,
             });
             self.step(action);
         }

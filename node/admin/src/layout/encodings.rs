@@ -54,7 +54,7 @@ fn change(choices: &mut Choices) -> Change {
             new: choices.any(),
         }),
         Some(Change::Replace { .. }) => Some(Change::Config {
-            away: choices.any(),
+            offline: choices.any(),
             replication_factor: choices.any(),
             zone_redundancy: optional(choices, redundancy),
         }),
@@ -85,7 +85,7 @@ fn staged(choices: &mut Choices) -> Staged {
     let nodes = choices.list_of(|choices| (NodeName::arbitrary(choices), node(choices)));
     Staged {
         shares: shares(choices),
-        away: choices.any(),
+        offline: choices.any(),
         nodes: nodes.into_iter().collect(),
         replication_factor: choices.any(),
         zone_redundancy: optional(choices, redundancy),
@@ -107,7 +107,7 @@ fn staged_report(choices: &mut Choices) -> StagedReport {
     };
     StagedReport {
         shares: shares(choices),
-        away: choices.any(),
+        offline: choices.any(),
         nodes: choices.list_of(new_role),
         replication_factor: choices.any(),
         zone_redundancy: optional(choices, redundancy),
@@ -153,7 +153,7 @@ fn stuck(choices: &mut Choices) -> Stuck {
     Stuck {
         partitions: choices.any(),
         of: choices.any(),
-        away: choices.list_of(NodeName::arbitrary),
+        offline: choices.list_of(NodeName::arbitrary),
     }
 }
 
@@ -199,7 +199,7 @@ fn preview(choices: &mut Choices) -> Preview {
             }),
             unknown: choices.list_of(NodeName::arbitrary),
         },
-        room: CapacityCheck {
+        capacity_check: CapacityCheck {
             too_small: choices.list_of(shortfall),
             lacking_bytes_now: choices.any(),
             uncounted: choices.any(),

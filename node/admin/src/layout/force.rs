@@ -88,7 +88,7 @@ fn lost_election_message(winner: &Layout) -> String {
 /// needs the votes of that majority.
 fn force_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminError {
     let next_step = match error {
-        ElectError::Unreached => {
+        ElectError::NoQuorum => {
             "no layout was committed. Most storage nodes are not declared lost, so they must agree: start them or, \
              if they have failed permanently, declare them lost too"
         }
@@ -165,7 +165,7 @@ fn lost_nodes(
             || since_last_seen.is_some_and(|since_last_seen| since_last_seen < RECENTLY_SEEN_WINDOW)
     };
     let recently_seen: Vec<NodeName> = lost.iter().filter(was_recently_seen).copied().collect();
-    if recently_seen.is_empty() || force.although_heard {
+    if recently_seen.is_empty() || force.allow_recently_seen {
         return Ok(lost);
     }
     Err(conflict(format!(

@@ -305,7 +305,7 @@ fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError>
     let Some(Stuck {
         partitions,
         of: total,
-        away: offline_nodes,
+        offline: offline_nodes,
     }) = context.stuck()
     else {
         return Ok(());
@@ -363,7 +363,7 @@ fn lost_election_message(winner: &Layout) -> String {
 fn election_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminError {
     let (status, message) = match error {
         ElectError::Unfit(cause) => (StatusCode::CONFLICT, explain_candidate_error(cause, node_names)),
-        ElectError::Unreached => (
+        ElectError::NoQuorum => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{error}; no layout was committed, and the changes remain staged: retry once the nodes are back"),
         ),

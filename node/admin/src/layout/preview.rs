@@ -58,7 +58,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let (requirements, before) = (staged.requirements(current), current.replication_factor);
     let (is_explicit, keeps_offline) = (
         staged.replication_factor.is_some(),
-        staged.away == Some(OfflinePolicy::Keep),
+        staged.offline == Some(OfflinePolicy::Keep),
     );
     let desired = match factor::read(context, knowledge).await {
         Err(_) if is_explicit || context.stuck().is_some() => before,
@@ -107,10 +107,10 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
         let reason = match reason {
             RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_node_names(error, &node_names),
             RetainedNodeReason::NoLayout(error) => explain(error, staged, &node_names),
-            RetainedNodeReason::NoRoom => {
+            RetainedNodeReason::NoCapacity => {
                 "the other nodes have no capacity or no free disk space for its data".to_owned()
             }
-            RetainedNodeReason::OthersAway => "its data would go to nodes that are also offline".to_owned(),
+            RetainedNodeReason::OthersOffline => "its data would go to nodes that are also offline".to_owned(),
         };
         format!("{}: {reason}", join_short_ids(&[*node]))
     };
@@ -252,7 +252,7 @@ impl Draft {
             copies: nodes.iter().map(|node| node.copies).sum(),
             seconds_while_serving: 0,
             bytes_to_move_at_most: plan.bytes_to_move_at_most,
-            room: CapacityCheck::of(&self.newest, next, sizes),
+            capacity_check: CapacityCheck::of(&self.newest, next, sizes),
             disk_space: DiskCheck::of(self, sizes),
             left: plan.left.len(),
             nodes,

@@ -142,7 +142,8 @@ pub enum Change {
         zone_redundancy: Option<Redundancy>,
         /// How to treat nodes that have been offline for a long time. Applies only to the next layout.
         #[serde(default)]
-        away: Option<OfflinePolicy>,
+        #[serde(rename = "away")]
+        offline: Option<OfflinePolicy>,
     },
 }
 
@@ -179,7 +180,8 @@ pub struct StagedReport {
     /// The new zone redundancy, if it changes.
     pub zone_redundancy: Option<Redundancy>,
     /// How to treat nodes that have been offline for a long time, if specified.
-    pub away: Option<OfflinePolicy>,
+    #[serde(rename = "away")]
+    pub offline: Option<OfflinePolicy>,
     /// The changes of the erasure code and of the witness.
     #[serde(default)]
     pub shares: ShareChanges,
@@ -247,7 +249,8 @@ pub struct Preview {
     /// The amount of data to copy if all partitions were full.
     pub bytes_to_move_at_most: u64,
     /// Whether the stored data fits in the new layout.
-    pub room: CapacityCheck,
+    #[serde(rename = "room")]
+    pub capacity_check: CapacityCheck,
     /// Whether the data to copy fits in the free disk space.
     #[serde(default)]
     pub disk_space: DiskCheck,
@@ -349,7 +352,8 @@ pub struct Force {
     pub version: Option<u64>,
     /// Proceed even if one of the lost nodes was seen recently.
     #[serde(default)]
-    pub although_heard: bool,
+    #[serde(rename = "although_heard")]
+    pub allow_recently_seen: bool,
 }
 
 /// The expected or actual effects of forcing a layout.

@@ -32,7 +32,8 @@ pub struct Staged {
     /// The new number of zones that the replicas of each partition span.
     pub zone_redundancy: Option<Redundancy>,
     /// How to treat nodes that have been offline for a long time. If `None`, their data is assigned to other nodes.
-    pub away: Option<OfflinePolicy>,
+    #[serde(rename = "away")]
+    pub offline: Option<OfflinePolicy>,
     /// The changes of the erasure code and of the witness. An older version can read the file if there are none.
     #[serde(skip_serializing_if = "ShareChanges::is_empty")]
     pub shares: ShareChanges,
@@ -217,14 +218,14 @@ impl Staged {
             Change::Config {
                 replication_factor: None,
                 zone_redundancy: None,
-                away: None,
+                offline: None,
             } => return Err(StagedError::Nothing),
             Change::Config {
                 replication_factor,
                 zone_redundancy,
-                away: offline_policy,
+                offline: offline_policy,
             } => {
-                self.away = offline_policy.or(self.away);
+                self.offline = offline_policy.or(self.offline);
                 self.replication_factor = replication_factor.or(self.replication_factor);
                 self.zone_redundancy = zone_redundancy.or(self.zone_redundancy);
             }
@@ -365,7 +366,7 @@ impl Staged {
             nodes: self.nodes.iter().filter(is_new).map(role).collect(),
             replication_factor: self.replication_factor.filter(|new| *new != newest.replication_factor),
             zone_redundancy: self.zone_redundancy.filter(|new| new.0 != newest.redundancy),
-            away: self.away,
+            offline: self.offline,
             shares: self.shares.differences(newest),
         }
     }

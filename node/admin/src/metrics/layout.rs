@@ -20,13 +20,13 @@ fn count_changes(staged: &StagedReport) -> u64 {
         nodes,
         replication_factor,
         zone_redundancy,
-        away,
+        offline,
         shares,
     } = staged;
     let settings = [
         replication_factor.is_some(),
         zone_redundancy.is_some(),
-        away.is_some(),
+        offline.is_some(),
         shares.erasure_code.is_some(),
         shares.allow_zone_loss,
     ];

@@ -1,7 +1,7 @@
 //! Metrics for the node's disks and their usage.
 //!
-//! In the metrics and the fields of [`StorageStatus`], `taking` is the set of writes that the node
-//! accepts, and `returning` is the reclaimable space.
+//! In the metrics and the fields of [`StorageStatus`], `write_admission` is the set of writes that the node
+//! accepts, and `reclaimable` is the reclaimable space.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ fn directory_labels(directory: &str) -> DirectoryLabels {
 
 /// Registers the used and free space of the node's directories.
 pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_dir: &Path) {
-    let accepts_new_data = storage.taking == WriteAdmission::Everything;
+    let accepts_new_data = storage.write_admission == WriteAdmission::Everything;
     let help = "0 while the data directory has no free space for new data, or cannot be written";
     gauges.gauge("takes_new_data", help, accepts_new_data.into());
     gauges.gauge("log_bytes", "Size of the commit log", storage.log_bytes);
@@ -36,7 +36,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
         "Size of the blocks on all disks of the node",
         storage.blocks_bytes,
     );
-    let reclaimable_bytes = storage.returning.map_or(0, |space| space.bytes);
+    let reclaimable_bytes = storage.reclaimable.map_or(0, |space| space.bytes);
     gauges.gauge(
         "returning_bytes",
         "Reclaimable space of deleted data",
@@ -44,7 +44,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
     );
     let help = "Number of times that the node has started";
     gauges.counter("starts", help, storage.start_counter);
-    let blocks = storage.block_folders.iter();
+    let blocks = storage.block_dirs.iter();
     let blocks = blocks.filter_map(|directory| Some((directory_labels(&directory.path), directory.free_bytes?)));
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
     let free = [(directory_labels(&data_dir.display().to_string()), writable)];
@@ -60,20 +60,20 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
 pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
     let sizes = disks
         .iter()
-        .filter_map(|disk| Some((directory_labels(&disk.folder), disk.size_bytes?)));
+        .filter_map(|disk| Some((directory_labels(&disk.directory), disk.size_bytes?)));
     gauges.gauge_family("disk_size_bytes", "Size of the file system of a directory", sizes);
-    // `Away` is a missing disk, and `Resting` one that is temporarily out of use.
+    // `Offline` is a missing disk, and `Resting` one that is temporarily out of use.
     let is_in_use = |disk: &DiskReport| match disk.state {
         DiskState::InUse | DiskState::NearlyFull | DiskState::Full | DiskState::Stalled | DiskState::Other => true,
-        DiskState::ReadOnly | DiskState::Away | DiskState::Resting => false,
+        DiskState::ReadOnly | DiskState::Offline | DiskState::Resting => false,
     };
     let in_use = disks
         .iter()
-        .map(|disk| (directory_labels(&disk.folder), is_in_use(disk).into()));
+        .map(|disk| (directory_labels(&disk.directory), is_in_use(disk).into()));
     gauges.gauge_family("disk_in_use", "0 while a disk is missing or read-only", in_use);
     let in_state = |states: &'static [DiskState]| {
         let disks = disks.iter();
-        disks.map(move |disk| (directory_labels(&disk.folder), states.contains(&disk.state).into()))
+        disks.map(move |disk| (directory_labels(&disk.directory), states.contains(&disk.state).into()))
     };
     let full = in_state(&[DiskState::NearlyFull, DiskState::Full]);
     gauges.gauge_family("disk_full", "1 if the disk has no free space for new data", full);

@@ -35,7 +35,7 @@ fn exported_metrics() -> BTreeSet<String> {
             overall: status.overall,
             health: choices.any(),
             replica_report: choices.any(),
-            data_dir: status.data_folder.into(),
+            data_dir: status.data_dir.into(),
             storage: status.storage,
             disks: choices.any(),
             inodes: vec![("/data".to_owned(), Inodes { total: 900, free: 200 })],

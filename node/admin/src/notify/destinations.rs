@@ -207,7 +207,7 @@ pub(crate) async fn remove(context: &AdminContext, name: &str) -> Result<(), Adm
         .entry(ENTRY_KIND, name)
         .await?
         .ok_or_else(not_found_error)?
-        .made_by;
+        .written_by;
     if !store.change_entry(ENTRY_KIND, name, Some(last_write), None).await? {
         return Err(StoreError::ConditionalConflict.into());
     }

@@ -70,9 +70,9 @@ pub enum RetainedNodeReason {
     /// No layout is possible without the node.
     NoLayout(DraftError),
     /// The other nodes do not have enough capacity or free disk space.
-    NoRoom,
+    NoCapacity,
     /// Some of the partitions would move to nodes that are also offline.
-    OthersAway,
+    OthersOffline,
 }
 
 impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
@@ -115,9 +115,11 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
             let reason = match self.plan_without(requirements, &excluded).await {
                 Err(error @ DraftError::Interrupted(_)) => return (Err(error), retained),
                 Err(error) => RetainedNodeReason::NoLayout(error),
-                Ok(planned) if planned.draft.fits(&planned.stock).is_err() => RetainedNodeReason::NoRoom,
-                Ok(planned) if DiskCheck::of(&planned.draft, &planned.stock).overflows() => RetainedNodeReason::NoRoom,
-                Ok(planned) if self.moves_to_unreachable_node(&planned.draft) => RetainedNodeReason::OthersAway,
+                Ok(planned) if planned.draft.fits(&planned.stock).is_err() => RetainedNodeReason::NoCapacity,
+                Ok(planned) if DiskCheck::of(&planned.draft, &planned.stock).overflows() => {
+                    RetainedNodeReason::NoCapacity
+                }
+                Ok(planned) if self.moves_to_unreachable_node(&planned.draft) => RetainedNodeReason::OthersOffline,
                 Ok(planned) => {
                     (left_out, best) = (excluded, Some(planned));
                     if nodes.len() == long_offline.len() {

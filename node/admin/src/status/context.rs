@@ -76,9 +76,9 @@ pub struct NodeComponents {
     /// The identity of this node.
     pub name: NodeName,
     /// The data directory.
-    pub data_folder: PathBuf,
+    pub data_dir: PathBuf,
     /// The directories of the row store.
-    pub folders: MeasuredFolders,
+    pub directories: MeasuredDirectories,
     /// The free space below which new data is rejected.
     pub min_free_bytes: u64,
     /// The URL of the console, if the node serves it.
@@ -95,7 +95,7 @@ pub struct NodeComponents {
 
 /// The directories of the row store, whose sizes the status reports.
 #[derive(Debug, Clone)]
-pub struct MeasuredFolders {
+pub struct MeasuredDirectories {
     /// The commit log.
     pub log: PathBuf,
     /// The row index.
@@ -152,7 +152,7 @@ impl AdminContext {
             staging: Mutex::new(()),
             surveys: Arc::default(),
             storage: StorageMonitor::default(),
-            mounted: HostMount::detect(&components.data_folder),
+            mounted: HostMount::detect(&components.data_dir),
             setup_variables: Mutex::default(),
             revocation: Default::default(),
             probes: Default::default(),
@@ -211,7 +211,7 @@ impl AdminContext {
 
     /// The data directory.
     pub fn data_dir(&self) -> &Path {
-        &self.inner.components.data_folder
+        &self.inner.components.data_dir
     }
 
     /// Locks the file of staged layout changes.
@@ -271,7 +271,7 @@ impl AdminContext {
     async fn logged_problems(&self) -> Vec<Problem> {
         let (components, coordinator) = (&self.inner.components, self.coordinator());
         let (membership, repairs) = (&components.membership, coordinator.replica.repairs());
-        let (mounted, data_dir) = (self.inner.mounted, components.data_folder.clone());
+        let (mounted, data_dir) = (self.inner.mounted, components.data_dir.clone());
         let check = move || (mounted.warning(&data_dir), descriptors::warning());
         let (mount, descriptors) = tokio::task::spawn_blocking(check).await.unwrap_or_default();
         let duplicate = membership
@@ -359,7 +359,7 @@ impl AdminContext {
             of: snapshot
                 .newest_layout()
                 .map_or(0, |newest| newest.assignment.len() as u64),
-            away: offline_nodes.map(NodeName::of).collect(),
+            offline: offline_nodes.map(NodeName::of).collect(),
         })
     }
 

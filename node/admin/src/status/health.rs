@@ -37,7 +37,8 @@ pub struct RedundancyReport {
     /// The overall state.
     pub state: RedundancyState,
     /// When the replicas were queried, in milliseconds since the Unix epoch. No other field is more recent.
-    pub asked_ms: Option<u64>,
+    #[serde(rename = "asked_ms")]
+    pub queried_ms: Option<u64>,
     /// All writes acknowledged before this time are on every replica. `None` unless the state is `Full`.
     pub full_until_ms: Option<u64>,
     /// All blocks written before this time have since been scrubbed. `None` until the first scrub finishes.
@@ -112,7 +113,7 @@ pub(crate) fn redundancy(
     else {
         return RedundancyReport {
             state: RedundancyState::Unknown,
-            asked_ms: None,
+            queried_ms: None,
             full_until_ms: None,
             blocks_read_since_ms: None,
             partitions: 0,
@@ -137,7 +138,7 @@ pub(crate) fn redundancy(
     let full_until_us = redundancy.full_until_us.filter(|_| state == RedundancyState::Full);
     RedundancyReport {
         state,
-        asked_ms: Some(*started_ms),
+        queried_ms: Some(*started_ms),
         full_until_ms: full_until_us.map(|us| us / 1000),
         blocks_read_since_ms: redundancy.scrubbed_since_us().map(|us| us / 1000),
         partitions: redundancy.partitions,
@@ -296,7 +297,7 @@ mod tests {
         }
         let without_survey = redundancy(None, Duration::from_secs(1), LayoutVersion(2), false);
         assert_eq!(
-            (without_survey.state, without_survey.asked_ms),
+            (without_survey.state, without_survey.queried_ms),
             (RedundancyState::Unknown, None)
         );
         assert_eq!(

@@ -18,7 +18,7 @@ use trellis_cluster::events::WebhookStatus;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{DiskReport, LostObjects, Missing, WorkProgress};
 use trellis_spec::layout::assign::Role;
-use trellis_storage::{FolderState, WriteAdmission};
+use trellis_storage::{DirectoryState, WriteAdmission};
 use trellis_store::{BucketMove, RightChange};
 
 pub use bucket::BucketSummary;
@@ -44,7 +44,8 @@ pub struct Status {
     /// The node ID.
     pub id: String,
     /// The path of the data directory.
-    pub data_folder: String,
+    #[serde(rename = "data_folder")]
+    pub data_dir: String,
     /// The time since the process started.
     pub uptime_seconds: u64,
     /// The result of `/health`, with the reason.
@@ -107,7 +108,8 @@ pub struct NodeDisks {
     /// The node ID.
     pub id: String,
     /// Whether the node reported its disks.
-    pub told: DiskReportState,
+    #[serde(rename = "told")]
+    pub report_state: DiskReportState,
     /// The reported disks.
     pub disks: Vec<DiskReport>,
     /// The number of partitions whose replication to the node is waiting for free space.
@@ -132,9 +134,11 @@ pub struct NodeWork {
 #[serde(rename_all = "kebab-case")]
 pub enum DiskReportState {
     /// The node reported its disks.
-    Told,
+    #[serde(rename = "told")]
+    Reported,
     /// The node did not respond in time.
-    NoAnswer,
+    #[serde(rename = "no-answer")]
+    NoResponse,
 }
 
 /// Whether the node can serve requests, and why.
@@ -208,7 +212,8 @@ pub struct NodeStatus {
     /// The round-trip time of a small message.
     pub round_trip_ms: Option<f64>,
     /// The time since data was last received from the node.
-    pub last_heard_ms: Option<u64>,
+    #[serde(rename = "last_heard_ms")]
+    pub last_seen_ms: Option<u64>,
     /// The number of times that a connection to the node was lost.
     pub connections_lost: u64,
     /// The reason why the node is not connected.
@@ -218,7 +223,8 @@ pub struct NodeStatus {
     pub differs: Option<ClusterSetting>,
     /// The ID of a different node that responds at this node's address. Only a prefix if that node is unknown.
     #[serde(default)]
-    pub answered_by: Option<String>,
+    #[serde(rename = "answered_by")]
+    pub replied_by: Option<String>,
 }
 
 /// The role of a node in the layout.
@@ -281,17 +287,20 @@ pub struct StorageStatus {
     /// The size of the blocks on all available disks.
     pub blocks_bytes: u64,
     /// The block directories.
-    pub block_folders: Vec<BlockFolderStatus>,
+    #[serde(rename = "block_folders")]
+    pub block_dirs: Vec<BlockDirectoryStatus>,
     /// The free disk space that is available to the node's user.
     pub free_bytes: u64,
     /// The node rejects new data when the free space is below this threshold.
     pub min_free_bytes: u64,
     /// The writes that the node currently accepts, given its free space.
     #[cfg_attr(test, schemars(with = "crate::schemas::WriteAdmission"))]
-    pub taking: WriteAdmission,
+    #[serde(rename = "taking")]
+    pub write_admission: WriteAdmission,
     /// The reclaimable space, if there is any.
     #[serde(default)]
-    pub returning: Option<ReclaimableSpace>,
+    #[serde(rename = "returning")]
+    pub reclaimable: Option<ReclaimableSpace>,
 }
 
 /// The space of deleted or overwritten data, which is reclaimed automatically.
@@ -319,7 +328,7 @@ pub struct ReclaimableSpace {
 /// A directory that stores blocks, possibly on a dedicated disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BlockDirectory"))]
-pub struct BlockFolderStatus {
+pub struct BlockDirectoryStatus {
     /// The path of the directory.
     pub path: String,
     /// The configured capacity. Null for the block directory inside the data directory.
@@ -330,7 +339,7 @@ pub struct BlockFolderStatus {
     pub free_bytes: Option<u64>,
     /// The state of the directory.
     #[serde(flatten)]
-    pub how: FolderState,
+    pub how: DirectoryState,
 }
 
 /// The permissions in a bucket of an access key other than the owner.

@@ -4,8 +4,8 @@
 //! It is a pure function of [`Status`] and [`Facts`]. The readiness probes compute only its first entry, the reason why
 //! the node does not serve (`context/serving.rs`).
 //!
-//! In the status, `odd` is a setting in which this node differs from the others, and `storage.taking` is the set of
-//! writes that it accepts.
+//! In the status, `odd` is a setting in which this node differs from the others, and `storage.write_admission` is the
+//! set of writes that it accepts.
 
 pub(super) mod disks;
 pub(crate) mod next_step;

@@ -129,7 +129,7 @@ impl Apply {
                     let change = Change::Config {
                         replication_factor: factor,
                         zone_redundancy: None,
-                        away: None,
+                        offline: None,
                     };
                     let _: StagedReport = node.post("/v1/layout/staged", &change).await?;
                     preview = apply_layout(node).await?;

@@ -146,7 +146,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
         steps.push(Edit::Stage(Change::Config {
             replication_factor: factor,
             zone_redundancy: redundancy,
-            away: None,
+            offline: None,
         }));
     }
     let nodes = declared

@@ -59,10 +59,10 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
 /// Prints the effects of the changes of redundancy, and fails if the copies of all these buckets would not fit.
 pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &CurrentState) -> CliResult {
     let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
-    let mut returning = BTreeSet::new();
+    let mut reclaimable = BTreeSet::new();
     for step in steps {
         if let Edit::SetRedundancy(name, BucketRedundancy::Copies) = step {
-            returning.insert(name.clone());
+            reclaimable.insert(name.clone());
         }
     }
     for step in steps {
@@ -78,8 +78,8 @@ pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &Current
             BucketRedundancy::Coded | BucketRedundancy::Copies => {
                 let mut request = NewRedundancy::from(*redundancy);
                 // One check of the total suffices.
-                if returning.remove(name) {
-                    request.together_with = std::mem::take(&mut returning);
+                if reclaimable.remove(name) {
+                    request.together_with = std::mem::take(&mut reclaimable);
                 }
                 let response = node
                     .post(&format!("/v1/buckets/{name}/redundancy/preview"), &request)

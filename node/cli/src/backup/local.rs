@@ -88,7 +88,7 @@ pub(super) fn load_profile(name: &str) -> Result<Profile, trellis_mirror::Error>
 pub(super) async fn connect() -> Result<Client, Failure> {
     match Client::connect(&AdminArgs::default().data_dir()?).await {
         // The usual message suggests --data, which these commands do not have.
-        Err(ClientError::NotRunning { folder }) => Err(format!(
+        Err(ClientError::NotRunning { directory: folder }) => Err(format!(
             "no node is running in {}; start it, run the command with sudo, or select another node with {CONFIG_VARIABLE}",
             quoted(&folder)
         )

@@ -21,7 +21,7 @@ pub(super) async fn confirm(is_confirmed: bool, overwrites: bool, without_settin
     note(format!(
         "The target is this node, {}{zone}, with its data in {}.",
         short_id(&status.id),
-        status.data_folder
+        status.data_dir
     ));
     if is_confirmed {
         return Ok(());

@@ -95,7 +95,7 @@ impl MoveOptions {
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let names = Names::of(&nodes);
             let report: ShardReport = match node.post_within(START_TIMEOUT, &format!("{path}/{action}"), request).await {
-                Err(error @ ClientError::NoAnswer { .. }) => {
+                Err(error @ ClientError::NoResponse { .. }) => {
                     return Err(format!("{error}\nThe {action} may have started; check with {show_command} on any running node").into());
                 }
                 result => result?,

@@ -14,7 +14,7 @@ use clap::Args;
 use rustix::process::{WaitOptions, getegid, geteuid, getpid, wait};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use trellis_admin::SetupVariables;
-use trellis_cluster::folder::FolderError;
+use trellis_cluster::folder::NodeDirectoryError;
 use trellis_config::membership::is_address;
 use trellis_config::membership::joining::Invitation;
 use trellis_config::variables::{ADDRESS, DATA_DIR, JOIN, Variables, ZONE, invalid};
@@ -103,8 +103,8 @@ fn advice_to_revert(error: &ServerError, variables: &Variables) -> Option<String
             ),
         });
     }
-    let ServerError::Start(StartError::Folder(
-        FolderError::NotInitialised(directory) | FolderError::Occupied { folder: directory, .. },
+    let ServerError::Start(StartError::Directory(
+        NodeDirectoryError::NotInitialised(directory) | NodeDirectoryError::Occupied { directory, .. },
     )) = error
     else {
         return None;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use trellis_cluster::folder::{NodeFolder, disk_size};
+use trellis_cluster::folder::{NodeDirectory, disk_size};
 use trellis_config::membership::discovery::{Discovery, Offer, Plan};
 use trellis_config::membership::is_address;
 use trellis_config::shared::{InheritError, SharedSettings, write_config};
@@ -131,7 +131,7 @@ impl Discover {
         let mut signals = Signals::listen()?;
         let (secret, address, plan) = (self.secret()?, self.normalize(&self.address)?, self.plan()?);
         let env = Env::real();
-        let data_dir = NodeFolder::open_or_create(&self.data, &env)?;
+        let data_dir = NodeDirectory::open_or_create(&self.data, &env)?;
         if let Some(layout) = stored_layout::read_text(&self.data).and_then(|text| stored_layout::parse(&text)) {
             tracing::info!(id = %data_dir.name(), "this node already belongs to a cluster");
             return Ok(layout);
@@ -139,7 +139,7 @@ impl Discover {
         let capacity = self.capacity.or_else(|| disk_size::total_bytes([self.data.as_path()]));
         let discovery = Discovery {
             env: &env,
-            folder: &data_dir,
+            directory: &data_dir,
             secret,
             address,
             offer: Offer {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 use trellis_admin::Client;
-use trellis_cluster::folder::{FolderError, read_name};
+use trellis_cluster::folder::{NodeDirectoryError, read_name};
 use trellis_config::membership::joining::Installation;
 use trellis_env::secret_file::{self, io_error};
 
@@ -85,7 +85,7 @@ pub(super) fn prepare(installation: &Installation) -> CliResult {
     match read_name(data_dir) {
         // Only an unused directory changes its owner, so a mistyped path cannot affect other files. The node's files
         // and secrets then inherit that owner.
-        Err(FolderError::NotInitialised(_)) => user.create_dir(data_dir).map_err(|error| {
+        Err(NodeDirectoryError::NotInitialised(_)) => user.create_dir(data_dir).map_err(|error| {
             unusable(format!(
                 "cannot create it for user {}: {error}. Choose a writable Linux file system, such as ext4",
                 user.id

@@ -45,7 +45,7 @@ pub(super) async fn warn(node: &mut Client, capacities: &[AssignedCapacity<'_>])
     };
     let directories = status
         .storage
-        .block_folders
+        .block_dirs
         .iter()
         .map(|directory| Path::new(&directory.path));
     let capacity = capacities.iter().find(|(id, _)| *id == status.id);

@@ -66,7 +66,7 @@ impl Force {
             lost: self.lost,
             epoch: self.epoch,
             version: self.version,
-            although_heard: self.allow_recently_seen,
+            allow_recently_seen: self.allow_recently_seen,
         };
         let admin = self.admin;
         admin.with_node(async |mut node| {

@@ -10,7 +10,7 @@ use crate::terminal::output::{counted, short_id};
 /// Explains that a missing quorum blocks the migration, and how to resolve that.
 pub(super) fn cannot_move(stuck: &Stuck) -> String {
     let offline: Vec<String> = stuck
-        .away
+        .offline
         .iter()
         .map(|name| short_id(&name.to_string()).to_owned())
         .collect();

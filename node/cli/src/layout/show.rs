@@ -206,7 +206,7 @@ pub(super) fn changes(staged: &StagedReport) -> String {
     let zones = staged
         .zone_redundancy
         .map(|zones| format!("  zone redundancy {zones}\n"));
-    let offline = staged.away.map(|offline| match offline {
+    let offline = staged.offline.map(|offline| match offline {
         OfflinePolicy::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
         OfflinePolicy::Keep => "  wait for offline nodes\n".to_owned(),
     });
@@ -270,7 +270,7 @@ moves   {moves}{deferred}{proof_warning}
         },
         fewer_zones = fewer_zones_warning(&preview.zones),
         replicas = replicas_warning(preview),
-        capacity = capacity_warnings(&preview.room),
+        capacity = capacity_warnings(&preview.capacity_check),
         disk_space = free_space_warnings(&preview.disk_space),
         unused = unused_nodes_warning(preview),
         partitions = preview

@@ -104,7 +104,7 @@ pub(crate) struct Config {
     /// How the next layout treats nodes that have been offline for a long time: migrate their data to other nodes
     /// (`leave-out`, the default), or wait for them (`keep`).
     #[arg(long, value_name = "keep|leave-out", value_parser = parse_offline_policy)]
-    away: Option<OfflinePolicy>,
+    offline: Option<OfflinePolicy>,
     /// Automatically re-replicate the data of a node that has been offline for this time, such as 24h, and readmit the
     /// node once it has been back for this time. The default is `off`.
     #[arg(long, value_name = "DURATION|off", value_parser = parse_duration_or_off)]
@@ -209,12 +209,12 @@ impl Config {
         };
         let mut requests = Vec::from_iter((!shares.is_empty()).then_some(ChangeRequest::Shares(shares)));
         let has_other_settings =
-            self.replication_factor.is_some() || self.zone_redundancy.is_some() || self.away.is_some();
+            self.replication_factor.is_some() || self.zone_redundancy.is_some() || self.offline.is_some();
         if has_other_settings || requests.is_empty() {
             requests.push(ChangeRequest::Replicas(Change::Config {
                 replication_factor: self.replication_factor,
                 zone_redundancy: self.zone_redundancy,
-                away: self.away,
+                offline: self.offline,
             }));
         }
         self.admin
@@ -304,13 +304,13 @@ impl Apply {
             if wait {
                 let output = WaitOutput {
                     applied,
-                    away: wait_for_migration(&mut node, applied.version).await?,
+                    offline: wait_for_migration(&mut node, applied.version).await?,
                 };
                 admin.print(
                     &output,
                     |WaitOutput {
                          applied,
-                         away: unreachable,
+                         offline: unreachable,
                      }| {
                         let outcome = match unreachable.is_empty() {
                             true => "the migration has finished.",
@@ -319,7 +319,7 @@ impl Apply {
                         format!("layout {} was applied, and {outcome}", applied.version)
                     },
                 )?;
-                return match output.away.as_slice() {
+                return match output.offline.as_slice() {
                     [] => Ok(()),
                     unreachable => Err(MigrationBlocked(waiting_for(unreachable, &admin.options())).into()),
                 };
@@ -368,7 +368,8 @@ struct WaitOutput {
     #[serde(flatten)]
     applied: Applied,
     /// The unreachable nodes that still have to sync.
-    away: Vec<RoleReport>,
+    #[serde(rename = "away")]
+    offline: Vec<RoleReport>,
 }
 
 /// Waits until every reachable node has synced this layout or a newer one. Returns the unreachable nodes that have not.

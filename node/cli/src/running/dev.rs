@@ -108,7 +108,7 @@ impl Dev {
         settings.lifecycle_day_ms = self.lifecycle_day.map(|seconds| seconds * 1000);
         settings.webhooks = self.webhook;
         settings.trace = self.trace.map(|directory| TraceSettings {
-            folder: directory,
+            directory,
             max_bytes: TRACE_MAX_BYTES,
             percent: self.trace_percent,
         });

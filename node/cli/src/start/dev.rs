@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use serde_json::json;
 use tokio::net::TcpListener;
-use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, check_no_node};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError, check_may_generate_secret, check_no_node};
 use trellis_config::membership::Hint;
 use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::variables::Variables;
@@ -85,23 +85,23 @@ pub enum DevError {
     File(#[from] SecretFileError),
     /// The directory was created with another number of nodes.
     #[error(
-        "{folder} contains a cluster of {found} nodes; start it without --nodes, or choose another directory with \
+        "{directory} contains a cluster of {found} nodes; start it without --nodes, or choose another directory with \
          --data"
     )]
     Nodes {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The number of its nodes.
         found: u16,
     },
     /// The directory was created with another number of partitions.
     #[error(
-        "{folder} contains a cluster with {found} partitions, which cannot be changed; start it without --partitions, \
+        "{directory} contains a cluster with {found} partitions, which cannot be changed; start it without --partitions, \
          or choose another directory with --data"
     )]
     Partitions {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The number of its partitions.
         found: u32,
     },
@@ -193,7 +193,7 @@ impl DevCluster {
         // be retried with other numbers.
         secret_file::write_public(&options.data.join(PARTITIONS_FILE), &format!("{partitions}\n"))?;
         secret_file::write_public(&options.data.join(NODES_FILE), &nodes_text(data_dirs.len()))?;
-        let hint = |(data_dir, peer_listener): (&NodeFolder, &TcpListener)| Hint {
+        let hint = |(data_dir, peer_listener): (&NodeDirectory, &TcpListener)| Hint {
             name: data_dir.name(),
             address: local_address(peer_listener).to_string(),
         };
@@ -204,7 +204,7 @@ impl DevCluster {
             data_dirs.into_iter().zip(peer_listeners).zip(s3_listeners).zip(k2v)
         {
             let setup = Setup {
-                folder: data_dir,
+                directory: data_dir,
                 layout: layout.clone(),
                 addresses: addresses.clone(),
                 advertise: None,
@@ -323,19 +323,19 @@ impl DevCluster {
     }
 }
 
-fn open_data_dirs(env: &Env, options: &DevOptions) -> Result<Vec<NodeFolder>, DevError> {
+fn open_data_dirs(env: &Env, options: &DevOptions) -> Result<Vec<NodeDirectory>, DevError> {
     check_no_node(&options.data).map_err(StartError::from)?;
     let existing = read_nodes(&options.data.join(NODES_FILE))?;
     let nodes = options.nodes.or(existing).unwrap_or(1);
     if let Some(existing) = existing.filter(|existing| *existing != nodes) {
         let directory = options.data.clone();
         return Err(DevError::Nodes {
-            folder: directory,
+            directory,
             found: existing,
         });
     }
-    let open = |number: u16| NodeFolder::open_or_create(&options.data.join(format!("node-{number}")), env);
-    let data_dirs: Result<Vec<NodeFolder>, FolderError> = (1..=nodes).map(open).collect();
+    let open = |number: u16| NodeDirectory::open_or_create(&options.data.join(format!("node-{number}")), env);
+    let data_dirs: Result<Vec<NodeDirectory>, NodeDirectoryError> = (1..=nodes).map(open).collect();
     Ok(data_dirs.map_err(StartError::from)?)
 }
 
@@ -375,20 +375,20 @@ fn partition_count(root: &Path, requested: Option<u32>, nodes: usize) -> Result<
     if requested.is_some_and(|requested| requested != existing) {
         let directory = root.to_owned();
         return Err(DevError::Partitions {
-            folder: directory,
+            directory,
             found: existing,
         });
     }
     Ok(existing)
 }
 
-fn cluster_secret(env: &Env, root: &Path, nodes: &[NodeFolder]) -> Result<ClusterSecret, DevError> {
+fn cluster_secret(env: &Env, root: &Path, nodes: &[NodeDirectory]) -> Result<ClusterSecret, DevError> {
     let path = root.join(SECRET_FILE);
     if let Some(secret) = ClusterSecret::load(&path)? {
         return Ok(secret);
     }
     for node in nodes {
-        check_may_generate_secret(node.folder.path()).map_err(StartError::from)?;
+        check_may_generate_secret(node.directory.path()).map_err(StartError::from)?;
     }
     let mut secret = [0; 32];
     env.random.fill(&mut secret);
@@ -397,10 +397,10 @@ fn cluster_secret(env: &Env, root: &Path, nodes: &[NodeFolder]) -> Result<Cluste
 }
 
 /// The initial layout, in which every node is in a separate zone.
-fn layout(data_dirs: &[NodeFolder], partitions: u32) -> Result<Layout, DevError> {
+fn layout(data_dirs: &[NodeDirectory], partitions: u32) -> Result<Layout, DevError> {
     let nodes = u16::try_from(data_dirs.len()).unwrap_or(u16::MAX);
     let replication_factor = u8::try_from(nodes).map_or(REPLICATION_FACTOR, |nodes| nodes.min(REPLICATION_FACTOR));
-    let member = |(number, data_dir): (usize, &NodeFolder)| {
+    let member = |(number, data_dir): (usize, &NodeDirectory)| {
         let name = data_dir.name();
         Member::storage(name.key.0, name.disk, format!("zone-{number}"), CAPACITY_BYTES)
     };

@@ -290,7 +290,7 @@ pub(crate) fn report_removed_variables(env: &Env, store: &ClusterStore, config: 
     if Variables::from_environment().is_set(ACCESS_KEY_ID) || matches!(config.first_access_key(path), Ok(Some(_))) {
         return;
     }
-    let Ok(node) = read_name(&config.data_folder) else {
+    let Ok(node) = read_name(&config.data_dir) else {
         return;
     };
     let (clock, store, node) = (env.clock.clone(), store.clone(), node.to_string());

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use trellis_cluster::Replica;
-use trellis_cluster::folder::FolderError;
+use trellis_cluster::folder::NodeDirectoryError;
 use trellis_config::variables::{EARLIER_SECRETS, Variables};
 use trellis_env::audit;
 use trellis_env::seeded::NodeRules;
@@ -25,7 +25,7 @@ pub(super) fn is_requested() -> bool {
 }
 
 /// Writes the keychain file, if that is requested and needed. Changes nothing if the secrets do not match the data.
-pub(super) fn run(file: &KeychainFile, rows: &Arc<DiskRows>, replica: &Replica) -> Result<(), FolderError> {
+pub(super) fn run(file: &KeychainFile, rows: &Arc<DiskRows>, replica: &Replica) -> Result<(), NodeDirectoryError> {
     if !is_requested() || is_confirmed(&file.data_dir, &file.configured)? {
         return Ok(());
     }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trellis_admin::metrics::{self, Metrics};
-use trellis_admin::{self as admin, AdminContext, AdminServer, Disks, MeasuredFolders, NodeComponents, SocketError};
+use trellis_admin::{
+    self as admin, AdminContext, AdminServer, Disks, MeasuredDirectories, NodeComponents, SocketError,
+};
 use trellis_cluster::events::EventsError;
-use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_rows};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError, NodeName, check_rows};
 use trellis_cluster::peers::active_layouts::needed_by_layouts;
 use trellis_cluster::trace::{TraceFiles, TraceSettings};
 use trellis_cluster::{self as cluster, Coordinator, LayoutsError, PeerLogs, ReplicaService};
@@ -44,7 +46,7 @@ const CLOCK_MIN_US: u64 = 1_735_689_600_000_000;
 /// Everything that a node needs to start.
 pub struct Setup {
     /// The data directory.
-    pub folder: NodeFolder,
+    pub directory: NodeDirectory,
     /// The initial layout of the cluster.
     pub layout: Layout,
     /// The seed addresses from which peers are discovered. They may include this node.
@@ -72,7 +74,7 @@ pub struct Setup {
 pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] NodeDirectoryError),
     /// The row store or the block files cannot be opened.
     #[error(transparent)]
     Storage(#[from] OpenError),
@@ -97,10 +99,10 @@ pub enum StartError {
     #[error("cannot determine the address of the peer listener: {0}")]
     Address(std::io::Error),
     /// The trace cannot be written.
-    #[error("cannot write a trace to {folder}: {source}{}", advice(source))]
+    #[error("cannot write a trace to {directory}: {source}{}", advice(source))]
     Trace {
         /// The trace directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The I/O error.
         source: std::io::Error,
     },
@@ -133,7 +135,7 @@ pub struct Node {
     trace: Option<TraceFiles>,
     _watch: DiskWatch,
     /// Declared last, so that the lock on the data directory is released last.
-    data_dir: NodeFolder,
+    data_dir: NodeDirectory,
 }
 
 impl Node {
@@ -141,7 +143,7 @@ impl Node {
     /// called.
     pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
         let Setup {
-            folder: data_dir,
+            directory: data_dir,
             layout,
             addresses,
             advertise,
@@ -160,10 +162,10 @@ impl Node {
             tracing::info!(id = %name, "the initial layout does not include this node");
         }
         if !data_dir.log().exists() {
-            DiskRows::check_space_for_new_store(data_dir.folder.path(), &settings.rows)?;
+            DiskRows::check_space_for_new_store(data_dir.directory.path(), &settings.rows)?;
         }
         data_dir.record_first_layout(&layout.hash())?;
-        let storage_dir = &data_dir.folder;
+        let storage_dir = &data_dir.directory;
         check_rows(storage_dir.path())?;
         // Set if this node was created unattended, perhaps only because the real node's disk was not mounted.
         let provisional = Provisional::load(storage_dir.path())?;
@@ -174,7 +176,7 @@ impl Node {
         let compresses = settings.blocks.compression != Compression::None;
         let blocks = BlockSetup {
             node: name.disk,
-            folders: settings.block_folders,
+            directories: settings.block_dirs,
             min_free_bytes: settings.rows.min_free_bytes,
             config: settings.blocks,
         };
@@ -186,7 +188,7 @@ impl Node {
             "storage opened"
         );
         audit::log_queued(storage_dir.path());
-        let status_interval = Duration::from_millis(settings.limits.greet_interval_ms);
+        let status_interval = Duration::from_millis(settings.limits.status_interval_ms);
         let limits = &settings.limits;
         budget::share_buffer_memory((limits.blocks_in_flight_bytes).saturating_add(limits.download_ahead_bytes));
         let cluster_id = layout.hash();
@@ -197,7 +199,11 @@ impl Node {
             rows: rows.clone(),
             opened: open_report,
             blocks: blocks.clone(),
-            peer_logs: Arc::new(PeerLogs::load(data_dir.peers()).map_err(FolderError::from)?.into()),
+            peer_logs: Arc::new(
+                PeerLogs::load(data_dir.peers())
+                    .map_err(NodeDirectoryError::from)?
+                    .into(),
+            ),
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;
@@ -211,7 +217,7 @@ impl Node {
             configured: cluster_secret.clone(),
         };
         keychain_restore::run(&keychain_file, &rows, builder.replica()).inspect_err(|_| drop(rows.close()))?;
-        let keychain = keychain_file.open(&rows).map_err(FolderError::from)?;
+        let keychain = keychain_file.open(&rows).map_err(NodeDirectoryError::from)?;
         let wrapping = SecretWrapping::with_keychain(keychain.clone());
         let verified =
             unrecorded_secret.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
@@ -312,8 +318,8 @@ impl Node {
             membership,
             invitations,
             name,
-            folders: row_store_directories(&data_dir),
-            data_folder: storage_dir.path().to_owned(),
+            directories: row_store_directories(&data_dir),
+            data_dir: storage_dir.path().to_owned(),
             min_free_bytes: settings.rows.min_free_bytes,
             console: ports.admin.as_ref().map(|admin| admin.url.clone()),
             s3: settings
@@ -409,7 +415,7 @@ fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Res
     let Some(settings) = settings else { return Ok(None) };
     let files = TraceFiles::start(node, env.random_u64(), settings);
     files.map(Some).map_err(|source| StartError::Trace {
-        folder: settings.folder.clone(),
+        directory: settings.directory.clone(),
         source,
     })
 }
@@ -461,8 +467,8 @@ fn watch_block_directories(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) 
     blocks.watch(on_change).map_err(StartError::Thread)
 }
 
-fn row_store_directories(data_dir: &NodeFolder) -> MeasuredFolders {
-    MeasuredFolders {
+fn row_store_directories(data_dir: &NodeDirectory) -> MeasuredDirectories {
+    MeasuredDirectories {
         log: data_dir.log(),
         index: data_dir.rows().join("index"),
     }

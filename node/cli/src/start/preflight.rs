@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use trellis_cluster::events::EventsError;
 use trellis_cluster::first_layout::{FirstLayoutState, first_layout_state};
 use trellis_cluster::folder::disk_size::{excess, total_bytes};
-use trellis_cluster::folder::{FolderError, NodeName, check_rows, read_name, rows_of};
+use trellis_cluster::folder::{NodeDirectoryError, NodeName, check_rows, read_name, rows_of};
 use trellis_config::variables::Variables;
 use trellis_config::{Config, credentials, partitions, stored_layout, web};
 use trellis_link::ClusterSecret;
@@ -49,24 +49,21 @@ pub struct PreflightReport {
 
 /// Checks whether the node that `config`, read from `path`, describes can start at the time `wall_us`.
 pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport, ServerError> {
-    let variable_warnings = doubtful_variables::check(&Variables::from_environment(), &config.data_folder)?;
+    let variable_warnings = doubtful_variables::check(&Variables::from_environment(), &config.data_dir)?;
     let cluster_secret = config.cluster_secret(path)?;
     let first_key = FirstStart::of(config, path)?.key;
     let initial_layout = &config.initial_layout;
     let layout = initial_layout.layout().map_err(|error| error.into_error(path))?;
-    let data_dir = &config.data_folder;
+    let data_dir = &config.data_dir;
     let name = read_name(data_dir).map_err(StartError::from)?;
     check_data_dir_format(data_dir).map_err(StartError::from)?;
     check_access(data_dir, Access::READ_OK | Access::WRITE_OK).map_err(io_error(data_dir))?;
     check(wall_us, &name, &layout)?;
     check_fingerprint(data_dir, &cluster_secret).map_err(StartError::from)?;
     let layout_state = first_layout_state(data_dir, &layout.hash()).map_err(|error| {
-        if let FolderError::OtherLayout { folder: directory, .. } = error {
+        if let NodeDirectoryError::OtherLayout { directory, .. } = error {
             let differences = stored_layout::differences(&directory, initial_layout);
-            FolderError::OtherLayout {
-                folder: directory,
-                differences,
-            }
+            NodeDirectoryError::OtherLayout { directory, differences }
         } else {
             error
         }
@@ -91,7 +88,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         }
     }
     check_rows(data_dir).map_err(StartError::from)?;
-    let block_dirs = &config.block_folder;
+    let block_dirs = &config.block_dirs;
     check_block_dirs(data_dir, name.disk, block_dirs).map_err(|error| StartError::from(OpenError::from(error)))?;
     for path in block_dirs
         .iter()
@@ -133,7 +130,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
 /// Checks the row store of a stopped node for corruption, and returns a warning if it read only a part. A starting node
 /// does not need this check, because it reads the rows itself.
 pub fn check_for_corruption(config: &Config) -> Result<Option<String>, ServerError> {
-    let coverage = trellis_storage::check_row_store(&rows_of(&config.data_folder), ROWS_READ_MAX_BYTES);
+    let coverage = trellis_storage::check_row_store(&rows_of(&config.data_dir), ROWS_READ_MAX_BYTES);
     match coverage.map_err(StartError::from)? {
         CheckCoverage::Complete => Ok(None),
         CheckCoverage::Partial => Ok(Some(
@@ -152,16 +149,13 @@ fn io_error(directory: &Path) -> impl FnOnce(Errno) -> StartError {
     let directory = directory.to_owned();
     move |error| {
         let error = error.into();
-        StartError::from(OpenError::Io {
-            folder: directory,
-            error,
-        })
+        StartError::from(OpenError::Io { directory, error })
     }
 }
 
 fn warnings(config: &Config, name: NodeName, layout_state: FirstLayoutState) -> Vec<String> {
     let mut warnings = Variables::from_environment().warnings();
-    for directory in &config.block_folder {
+    for directory in &config.block_dirs {
         let total = total_bytes([directory.path.as_path()]);
         let subject = format!("the capacity of the block directory {}", directory.path.display());
         warnings.extend(total.and_then(|total| excess(&subject, directory.capacity.0, total)));
@@ -186,7 +180,7 @@ fn warnings(config: &Config, name: NodeName, layout_state: FirstLayoutState) -> 
 /// When running as root, warns about a file whose owner differs from that of the data directory, because the node's
 /// user may be unable to read it.
 fn ownership_warning(config: &Config) -> Option<String> {
-    let data_dir = &config.data_folder;
+    let data_dir = &config.data_dir;
     let owner = stat(data_dir).ok()?.st_uid;
     let user = rustix::process::geteuid();
     if !user.is_root() || owner == user.as_raw() {

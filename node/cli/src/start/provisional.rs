@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use trellis_cluster::PeerTrust;
-use trellis_cluster::folder::{FolderError, read_public};
+use trellis_cluster::folder::{NodeDirectoryError, read_public};
 use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_link::Mesh;
@@ -47,7 +47,7 @@ impl Provisional {
     }
 
     /// Reads the file, if there is one.
-    pub(super) fn load(data_dir: &Path) -> Result<Option<Self>, FolderError> {
+    pub(super) fn load(data_dir: &Path) -> Result<Option<Self>, NodeDirectoryError> {
         let file = data_dir.join(FILE);
         let Some(text) = read_public(&file)? else {
             return Ok(None);

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use trellis_cluster::folder::{FolderError, NodeFolder};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError};
 use trellis_cluster::salvage::{SalvageError, Salvaged, salvage};
 use trellis_env::Env;
 use trellis_env::ownership::create_dirs;
@@ -46,7 +46,7 @@ pub(crate) struct Report {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] NodeDirectoryError),
     #[error(transparent)]
     Salvage(#[from] SalvageError),
     #[error("cannot change {path}: {source}")]
@@ -67,7 +67,7 @@ impl Report {
 
 /// Salvages the node in the data directory `data_dir`.
 pub(crate) fn run(env: &Env, data_dir: &Path, options: Options) -> Result<Report, Error> {
-    let node_dir = NodeFolder::open(data_dir)?;
+    let node_dir = NodeDirectory::open(data_dir)?;
     let has_peers = fs::metadata(node_dir.peers()).is_ok_and(|peers| peers.len() > 0);
     if has_peers && !options.no_intact_replica {
         return Err(Error::InCluster);

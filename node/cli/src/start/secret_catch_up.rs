@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use trellis_cluster::folder::{FolderError, NodeFolder};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError};
 use trellis_config::Config;
 use trellis_config::membership::{Membership, MembershipConfig};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
@@ -23,9 +23,9 @@ use super::secret_check::recorded_fingerprint;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the history from a peer can resolve this error: the secret is unknown, or the keychain file is unusable.
-pub(super) fn may_resolve(error: &FolderError) -> bool {
-    matches!(error, FolderError::OtherSecret { .. })
-        || matches!(error, FolderError::File(SecretFileError::Io { path, .. }) if path.ends_with(keychain_file::FILE))
+pub(super) fn may_resolve(error: &NodeDirectoryError) -> bool {
+    matches!(error, NodeDirectoryError::OtherSecret { .. })
+        || matches!(error, NodeDirectoryError::File(SecretFileError::Io { path, .. }) if path.ends_with(keychain_file::FILE))
 }
 
 /// Obtains and stores the history of the secret. Returns `None`, and changes nothing, if no peer provides a history
@@ -33,7 +33,7 @@ pub(super) fn may_resolve(error: &FolderError) -> bool {
 pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
     let configured = config.cluster_secret(path).ok()?;
     let cluster = config.initial_layout.layout().ok()?.hash();
-    let data_dir = NodeFolder::open(&config.data_folder).ok()?;
+    let data_dir = NodeDirectory::open(&config.data_dir).ok()?;
     let membership_config = MembershipConfig {
         name: data_dir.name(),
         listen: config.links.listen,
@@ -56,13 +56,13 @@ pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
     // After a timeout, the check below fails.
     let _ = env.timeout(TIMEOUT, first_history).await;
 
-    let (state, recorded) = (keychain.state(), recorded_fingerprint(&config.data_folder).ok()?);
+    let (state, recorded) = (keychain.state(), recorded_fingerprint(&config.data_dir).ok()?);
     if !state.history().is_rotated() || !has_recorded_secret(state.history(), recorded) {
         return None;
     }
     let file = KeychainFile {
         env: env.clone(),
-        data_dir: config.data_folder.clone(),
+        data_dir: config.data_dir.clone(),
         configured,
     };
     let written = file.write(&state);

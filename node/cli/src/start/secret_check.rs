@@ -11,7 +11,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trellis_cluster::folder::FolderError;
+use trellis_cluster::folder::NodeDirectoryError;
 use trellis_config::variables::{ACCEPT_SECRET, EARLIER_SECRETS, Variables};
 use trellis_env::{Env, audit, secret_file};
 use trellis_link::ClusterSecret;
@@ -38,7 +38,7 @@ pub(super) struct UnrecordedSecret {
 pub(super) fn check_fingerprint(
     data_dir: &Path,
     secret: &ClusterSecret,
-) -> Result<Option<UnrecordedSecret>, FolderError> {
+) -> Result<Option<UnrecordedSecret>, NodeDirectoryError> {
     // A restore verifies the secret itself.
     if is_confirmed(data_dir, secret)? || keychain_restore::is_requested() {
         return Ok(None);
@@ -72,14 +72,14 @@ pub(super) fn check_fingerprint(
 }
 
 /// Whether the secret is the recorded one, or decrypts a keychain that is as recent as the recorded fingerprint.
-pub(super) fn is_confirmed(data_dir: &Path, secret: &ClusterSecret) -> Result<bool, FolderError> {
+pub(super) fn is_confirmed(data_dir: &Path, secret: &ClusterSecret) -> Result<bool, NodeDirectoryError> {
     let (state, recorded) = (keychain_file::load(data_dir, secret)?, recorded_fingerprint(data_dir)?);
     Ok(recorded == Some(secret.fingerprint())
         || state.is_some_and(|state| keychain_file::has_recorded_secret(state.history(), recorded)))
 }
 
 /// The error for a keychain file that lacks secrets which the data needs.
-pub(super) fn keychain_error(data_dir: &Path, problem: &str) -> FolderError {
+pub(super) fn keychain_error(data_dir: &Path, problem: &str) -> NodeDirectoryError {
     let message = format!(
         "{problem}. The node does not start, because it could not decrypt all of its data. Start it while another node \
          is reachable, restore the file from a backup made after the last rotation, or put all earlier secrets into \
@@ -90,7 +90,7 @@ pub(super) fn keychain_error(data_dir: &Path, problem: &str) -> FolderError {
 }
 
 /// The fingerprint that the data directory records, if any.
-pub(super) fn recorded_fingerprint(data_dir: &Path) -> Result<Option<[u8; 8]>, FolderError> {
+pub(super) fn recorded_fingerprint(data_dir: &Path) -> Result<Option<[u8; 8]>, NodeDirectoryError> {
     let path = data_dir.join(FILE);
     Ok(match std::fs::read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -102,7 +102,7 @@ pub(super) fn recorded_fingerprint(data_dir: &Path) -> Result<Option<[u8; 8]>, F
 impl UnrecordedSecret {
     /// Records the fingerprint if the secret decrypts all stored keys, and fails if it decrypts none. Returns `self`
     /// for a later attempt if there are no keys to test the secret against.
-    pub(super) fn verify(self, evidence: SecretEvidence) -> Result<Option<Self>, FolderError> {
+    pub(super) fn verify(self, evidence: SecretEvidence) -> Result<Option<Self>, NodeDirectoryError> {
         match (evidence.readable, evidence.unreadable) {
             _ if self.is_accepted => {
                 tracing::warn!(
@@ -159,9 +159,9 @@ impl UnrecordedSecret {
         }
     }
 
-    fn wrong_secret_error(&self, cause: String) -> FolderError {
-        FolderError::OtherSecret {
-            folder: self.data_dir.clone(),
+    fn wrong_secret_error(&self, cause: String) -> NodeDirectoryError {
+        NodeDirectoryError::OtherSecret {
+            directory: self.data_dir.clone(),
             fingerprint: hex(&self.fingerprint),
             cause,
         }
@@ -172,7 +172,7 @@ impl UnrecordedSecret {
 mod tests {
     use super::*;
 
-    fn start(data_dir: &Path, secret: u8, readable: usize, unreadable: usize) -> Result<(), FolderError> {
+    fn start(data_dir: &Path, secret: u8, readable: usize, unreadable: usize) -> Result<(), NodeDirectoryError> {
         let unrecorded = check_fingerprint(data_dir, &ClusterSecret::new([secret; 32]))?;
         let evidence = SecretEvidence { readable, unreadable };
         unrecorded.map(|secret| secret.verify(evidence)).transpose().map(drop)
@@ -184,12 +184,18 @@ mod tests {
         let (data_dir, file) = (directory.path(), directory.path().join(FILE));
         start(data_dir, 2, 0, 0).unwrap();
         start(data_dir, 3, 1, 1).unwrap();
-        assert!(matches!(start(data_dir, 4, 0, 2), Err(FolderError::OtherSecret { .. })));
+        assert!(matches!(
+            start(data_dir, 4, 0, 2),
+            Err(NodeDirectoryError::OtherSecret { .. })
+        ));
         assert!(!file.exists());
 
         start(data_dir, 1, 2, 0).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "37724e5fe84bcdd2\n");
-        assert!(matches!(start(data_dir, 2, 0, 0), Err(FolderError::OtherSecret { .. })));
+        assert!(matches!(
+            start(data_dir, 2, 0, 0),
+            Err(NodeDirectoryError::OtherSecret { .. })
+        ));
         start(data_dir, 1, 0, 0).unwrap();
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
-use trellis_cluster::folder::{NodeFolder, NodeName, read_name};
+use trellis_cluster::folder::{NodeDirectory, NodeName, read_name};
 use trellis_config::shared::{ListenAddresses, SharedSettings};
 use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, stored_layout};
 use trellis_env::{Boxed, Env, audit};
@@ -74,7 +74,7 @@ impl Listeners {
 /// The address at which peers dial this node, if the configuration has one.
 fn own_address(config: &Config) -> Option<String> {
     config.links.advertise.clone().or_else(|| {
-        let name = read_name(&config.data_folder).ok()?;
+        let name = read_name(&config.data_dir).ok()?;
         let this_node = config.initial_layout.nodes.iter().find(|node| node.id == name)?;
         Some(this_node.address.clone())
     })
@@ -105,8 +105,8 @@ async fn listen_for_admin(config: &Config) -> Result<Option<TcpListener>, StartE
 /// buckets exist, if any are configured.
 pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, ServerError> {
     let error = match try_start(env, config, path).await {
-        Err(ServerError::Start(StartError::Folder(error))) if secret_catch_up::may_resolve(&error) => {
-            ServerError::Start(StartError::Folder(error))
+        Err(ServerError::Start(StartError::Directory(error))) if secret_catch_up::may_resolve(&error) => {
+            ServerError::Start(StartError::Directory(error))
         }
         result => return result,
     };
@@ -119,7 +119,7 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
     let report = preflight::run(env.clock.wall_us(), config, path)?;
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let first_start = FirstStart::of(config, path)?;
-    let data_dir = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
+    let data_dir = NodeDirectory::open(&config.data_dir).map_err(StartError::from)?;
     let Listeners {
         s3,
         https,
@@ -139,7 +139,7 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
     let setup = Setup {
-        folder: data_dir,
+        directory: data_dir,
         layout: report.layout,
         addresses: config.initial_layout.addresses(),
         advertise: config.links.advertise.clone(),
@@ -163,7 +163,7 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
         listen_addresses: ListenAddresses::of(config),
     };
     let node = Node::start(env, setup)?;
-    if let Err(error) = stored_layout::save(&config.data_folder, &config.initial_layout) {
+    if let Err(error) = stored_layout::save(&config.data_dir, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }
     if let Some(address) = config.https.listen {

@@ -101,7 +101,7 @@ impl Observation {
                 return Ok(());
             };
             let text = serde_json::to_vec(&next).map_err(|error| StoreError::Internal(error.to_string()))?;
-            let expected = entry.map(|entry| entry.made_by);
+            let expected = entry.map(|entry| entry.written_by);
             if store
                 .change_entry(KIND, &self.subject, expected, Some(Blob::from(&text[..])))
                 .await?

@@ -46,7 +46,7 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
         copies
             .lacks
             .iter()
-            .any(|entry| entry.id == *id && entry.why == Reason::Away)
+            .any(|entry| entry.id == *id && entry.why == Reason::Offline)
     };
     let is_due_to_offline_nodes =
         |entry: &&NodeMissingData| !entry.cannot_reach.is_empty() && entry.cannot_reach.iter().all(is_offline);
@@ -143,11 +143,11 @@ fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'
     let (node, reason) = (short_id(&entry.id), entry.exact_reason());
     let cause = reason.description();
     let explanation = match reason {
-        Reason::Away => offline_advice(entry, status, options),
+        Reason::Offline => offline_advice(entry, status, options),
         Reason::OldCopy if status.overall.needs_adoption() => format!("{cause}; see `trellis layout adopt{options}`"),
         Reason::OldCopy => format!("{cause}; {}", replacement_advice(node, options)),
         Reason::Syncing => format!("{cause}; see `trellis layout history{options}`"),
-        Reason::DiskAway => format!("{cause}; run `trellis status` on that node for details"),
+        Reason::DiskOffline => format!("{cause}; run `trellis status` on that node for details"),
         Reason::DiskFull => format!(
             "{cause}; free some space, or reduce its capacity (trellis layout assign {node} --capacity SIZE{options}). It \
              catches up once there is space"
@@ -227,11 +227,11 @@ fn offline_advice(entry: &NodeMissingData, status: &Status, options: &str) -> St
     if let Some((setting, remedy)) = remedy {
         return format!("it has a different {setting}; {remedy}, and restart it");
     }
-    let since = entry.away_seconds.map_or(String::new(), |seconds| {
+    let since = entry.offline_seconds.map_or(String::new(), |seconds| {
         format!(" {}", absence(seconds, status.uptime_seconds))
     });
     let start = format!("it has not responded{since}; start it or check its network");
-    match entry.is_long_away {
+    match entry.is_long_offline {
         false => start,
         true => format!("{start}; {}", replacement_advice(short_id(&entry.id), options)),
     }
@@ -257,10 +257,10 @@ mod tests {
         json!({"at_least": none, "at_most": none, "uncounted": 0})
     }
 
-    fn missing_entry(reason: &str, away_seconds: Option<u64>, is_long_away: bool) -> serde_json::Value {
+    fn missing_entry(reason: &str, offline_seconds: Option<u64>, is_long_offline: bool) -> serde_json::Value {
         json!({
             "id": "b", "partitions": 4, "why": reason, "missing": missing(), "seconds_left": null, "cannot_reach": [],
-            "away_seconds": away_seconds, "is_long_away": is_long_away,
+            "away_seconds": offline_seconds, "is_long_away": is_long_offline,
         })
     }
 

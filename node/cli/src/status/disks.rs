@@ -17,9 +17,9 @@ pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {
 
 fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
     let dash = || "-".to_owned();
-    let no_report = match node.told {
-        DiskReportState::Told => None,
-        DiskReportState::NoAnswer => Some("NO RESPONSE"),
+    let no_report = match node.report_state {
+        DiskReportState::Reported => None,
+        DiskReportState::NoResponse => Some("NO RESPONSE"),
     };
     if let Some(reason) = no_report {
         return vec![[
@@ -35,7 +35,7 @@ fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
     let row = |(index, disk): (usize, &DiskReport)| {
         [
             name.to_owned(),
-            disk.folder.clone(),
+            disk.directory.clone(),
             size(disk.size_bytes),
             size(disk.free_bytes),
             state(disk),
@@ -52,7 +52,7 @@ fn state(disk: &DiskReport) -> String {
         DiskState::NearlyFull => "NEARLY FULL: only reads and deletes",
         DiskState::Full => "FULL",
         DiskState::ReadOnly => "READ-ONLY",
-        DiskState::Away => "MISSING",
+        DiskState::Offline => "MISSING",
         DiskState::Resting => "temporarily out of use",
         DiskState::Stalled => "STALLED",
         DiskState::Other => "unknown; run `trellis status` on that node",

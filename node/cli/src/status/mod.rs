@@ -135,7 +135,7 @@ uploads  {uploads}{webhooks}{upgrade}
         next_step = own_role(status, options).map_or_else(String::new, |advice| format!("\n         it {advice}")),
         unassigned = unassigned_nodes(status, &names, options),
         reason = serving_reason(status),
-        directory = status.data_folder,
+        directory = status.data_dir,
         health = health(&status.overall),
         protection = status.protection.as_ref().map_or_else(String::new, protection),
         relayed = relays::lines(&status.relayed_links, &names),
@@ -157,13 +157,13 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
         log = bytes(storage.log_bytes),
         index = bytes(storage.index_bytes),
         blocks = bytes(storage.blocks_bytes),
-        free = bytes(free_bytes(status, &status.data_folder).unwrap_or(writable)),
-        accepted_writes = accepted_writes(storage, own_disk(status, &status.data_folder).map(|disk| disk.state)),
+        free = bytes(free_bytes(status, &status.data_dir).unwrap_or(writable)),
+        accepted_writes = accepted_writes(storage, own_disk(status, &status.data_dir).map(|disk| disk.state)),
         min_free = bytes(storage.min_free_bytes),
         start = storage.start_counter,
         reclaimable = reclaimable_space(storage),
         block_directories = storage
-            .block_folders
+            .block_dirs
             .iter()
             .map(|directory| block_directory_line(directory, status))
             .collect::<String>(),
@@ -284,7 +284,7 @@ fn node_row(node: &NodeStatus, route: Option<String>, links: &[LinkStatus]) -> [
         route.or_else(|| node.address.clone()).unwrap_or_else(dash),
         state(node).to_owned(),
         node.round_trip_ms.map_or_else(dash, |time| format!("{time:.1} ms")),
-        node.last_heard_ms.map_or_else(dash, |time| format!("{time} ms ago")),
+        node.last_seen_ms.map_or_else(dash, |time| format!("{time} ms ago")),
         node.connections_lost.to_string(),
         link.map_or_else(dash, |link| bit_rate(link.sent_bytes_per_s)),
         link.map_or_else(dash, |link| bit_rate(link.received_bytes_per_s)),

@@ -75,7 +75,7 @@ fn row(node: &NodeStatus, status: &Status) -> [String; 6] {
 fn with_duration(problem: &Problem, status: &Status) -> Problem {
     let mut problem = problem.clone();
     let entries = (status.copies.lacks.iter()).filter(|entry| problem.node.as_ref() == Some(&entry.id));
-    let seconds = entries.filter_map(|entry| entry.away_seconds).max();
+    let seconds = entries.filter_map(|entry| entry.offline_seconds).max();
     if let (ProblemCode::NodeUnreachable, Some(seconds)) = (problem.code, seconds) {
         problem.summary += &format!(" (no response {})", absence(seconds, status.uptime_seconds));
     }

@@ -1,13 +1,13 @@
 //! The lines of `trellis status` about the storage of the queried node.
 //!
-//! In the status, `storage.taking` is the set of writes that the node accepts, and `storage.returning` is the
-//! reclaimable space.
+//! In the status, `storage.write_admission` is the set of writes that the node accepts, and `storage.reclaimable` is
+//! the reclaimable space.
 
 use std::path::Path;
 
-use trellis_admin::{self as admin, BlockFolderStatus, StorageStatus};
+use trellis_admin::{self as admin, BlockDirectoryStatus, StorageStatus};
 use trellis_cluster::{DiskReport, DiskState};
-use trellis_storage::{FolderState, WriteAdmission};
+use trellis_storage::{DirectoryState, WriteAdmission};
 
 use crate::terminal::output::{bytes, format_duration, quoted};
 
@@ -19,27 +19,27 @@ pub(super) fn free_bytes(status: &admin::Status, directory: &str) -> Option<u64>
 /// This node's report about one of its directories.
 pub(super) fn own_disk<'a>(status: &'a admin::Status, directory: &str) -> Option<&'a DiskReport> {
     let own_disks = status.disks.iter().find(|node| node.id == status.id)?;
-    own_disks.disks.iter().find(|disk| disk.folder == directory)
+    own_disks.disks.iter().find(|disk| disk.directory == directory)
 }
 
 /// The line for a block directory. It is omitted if the directory is in use and has no configured capacity.
-pub(super) fn block_directory_line(directory: &BlockFolderStatus, status: &admin::Status) -> String {
-    let data_dir = &status.data_folder;
-    if directory.capacity_bytes.is_none() && directory.how == FolderState::InUse {
+pub(super) fn block_directory_line(directory: &BlockDirectoryStatus, status: &admin::Status) -> String {
+    let data_dir = &status.data_dir;
+    if directory.capacity_bytes.is_none() && directory.how == DirectoryState::InUse {
         return String::new();
     }
     let size = |size: Option<u64>| size.map_or_else(|| "-".to_owned(), bytes);
     let next_step = match &directory.how {
-        FolderState::InUse if directory.capacity_bytes == Some(0) => format!(
+        DirectoryState::InUse if directory.capacity_bytes == Some(0) => format!(
             "\n         the scrub moves its blocks to other disks; to start it now, run: trellis repair scrub --wait --data {}",
             quoted(Path::new(data_dir))
         ),
-        FolderState::InUse => String::new(),
-        FolderState::ReadOnly(_) => {
+        DirectoryState::InUse => String::new(),
+        DirectoryState::ReadOnly(_) => {
             "\n         check the disk, then remount it for writing; after an I/O error, restart the node".to_owned()
         }
-        FolderState::Emptied(_) => "\n         no action is needed; it is back in use within a minute".to_owned(),
-        FolderState::Away(_) => format!(
+        DirectoryState::Emptied(_) => "\n         no action is needed; it is back in use within a minute".to_owned(),
+        DirectoryState::Offline(_) => format!(
             "\n         mount the disk. If it has failed permanently, stop the node, provide an empty directory on \
              another disk, run this command, and start the node. Blocks without another replica are lost:\
              \n         trellis repair replace-folder {} --data {}",
@@ -62,8 +62,8 @@ pub(super) fn reclaimable_space(storage: &StorageStatus) -> String {
     if is_unwritable(storage) {
         return String::new();
     }
-    let is_full = storage.taking != WriteAdmission::Everything;
-    let Some(space) = storage.returning else {
+    let is_full = storage.write_admission != WriteAdmission::Everything;
+    let Some(space) = storage.reclaimable else {
         return match is_full {
             true => "\n         new data is rejected until you delete data or add capacity".to_owned(),
             false => String::new(),
@@ -99,16 +99,16 @@ pub(super) fn reclaimable_space(storage: &StorageStatus) -> String {
 
 /// Whether writes are rejected although there is free space, for example on a read-only file system.
 fn is_unwritable(storage: &StorageStatus) -> bool {
-    storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
+    storage.write_admission == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
 }
 
 /// Describes the writes that the node accepts. `data_dir_state` is the state of its data directory, which can show a
 /// fault before a write to the row store has failed.
 pub(super) fn accepted_writes(storage: &StorageStatus, data_dir_state: Option<DiskState>) -> &'static str {
     let is_unusable =
-        |directory: &BlockFolderStatus| directory.how != FolderState::InUse || directory.free_bytes == Some(0);
-    let rejects_blocks = !storage.block_folders.is_empty() && storage.block_folders.iter().all(is_unusable);
-    match storage.taking {
+        |directory: &BlockDirectoryStatus| directory.how != DirectoryState::InUse || directory.free_bytes == Some(0);
+    let rejects_blocks = !storage.block_dirs.is_empty() && storage.block_dirs.iter().all(is_unusable);
+    match storage.write_admission {
         _ if is_unwritable(storage) || data_dir_state == Some(DiskState::ReadOnly) => "NOT WRITABLE: only reads",
         WriteAdmission::Everything if data_dir_state == Some(DiskState::Full) => "OUT OF INODES: writes can fail",
         WriteAdmission::Everything if rejects_blocks => "NO NEW BLOCKS: only small objects, reads and deletes",
@@ -133,11 +133,11 @@ mod tests {
                 log_bytes: 0,
                 index_bytes: 0,
                 blocks_bytes: 0,
-                block_folders: Vec::new(),
+                block_dirs: Vec::new(),
                 free_bytes: 0,
                 min_free_bytes: 1,
-                taking: WriteAdmission::Upkeep,
-                returning: Some(ReclaimableSpace {
+                write_admission: WriteAdmission::Upkeep,
+                reclaimable: Some(ReclaimableSpace {
                     bytes: 5_000_000,
                     all_in_s: 90,
                     writes_in_s,

@@ -126,7 +126,7 @@ impl AdminArgs {
 /// because a failed health check would restart a working node, which could then not start.
 pub(crate) fn data_dir_of(config: &Path) -> Result<PathBuf, ConfigError> {
     let error = match Config::load(config) {
-        Ok(config) => return Ok(config.data_folder),
+        Ok(config) => return Ok(config.data_dir),
         Err(error) => error,
     };
     let text = trellis_text::decode(&std::fs::read(config).unwrap_or_default()).unwrap_or_default();

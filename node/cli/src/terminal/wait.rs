@@ -82,7 +82,7 @@ impl Wait {
                         progress.show(&step(&status));
                     }
                     // The node may still be starting.
-                    Err(ClientError::NotRunning { .. } | ClientError::NoAnswer { .. }) if !is_expired => {}
+                    Err(ClientError::NotRunning { .. } | ClientError::NoResponse { .. }) if !is_expired => {}
                     Err(error) => return Err(error.into()),
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -229,7 +229,7 @@ impl BlockStore {
 
     /// Whether a disk that may hold blocks is unavailable.
     pub(crate) fn has_unavailable_disk(&self) -> bool {
-        self.inner.blocks.is_disk_away()
+        self.inner.blocks.is_disk_offline()
     }
 
     /// Whether this reference is stored.
@@ -333,11 +333,11 @@ impl Inner {
                     StoreEvent::Done(step)
                 }
                 StoreStep::Look => StoreEvent::Looked(self.verify(reference.block).await),
-                StoreStep::Answer(result) => break result,
+                StoreStep::Reply(result) => break result,
             };
             step = storing.on(event);
         };
-        storing.on(StoreEvent::Answered(result));
+        storing.on(StoreEvent::Replied(result));
         Ok(match result {
             StoreReply::Both => CallReply::Stored,
             StoreReply::NeedData => CallReply::NeedData,
@@ -436,7 +436,7 @@ impl Inner {
             .await
         {
             // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
-            Err(BlocksError::Away { .. } | BlocksError::Closed { .. }) => return Ok(DeleteOutcome::Kept),
+            Err(BlocksError::Offline { .. } | BlocksError::Closed { .. }) => return Ok(DeleteOutcome::Kept),
             removed => removed?,
         }
         // The mark is removed last, so that a crash leaves no file that the collector cannot find.

@@ -17,41 +17,34 @@ pub struct Limits {
     /// The maximum time that an operation on a row waits for replicas.
     pub request_deadline_ms: u64,
     /// How long to wait for a replica whose reply is useful but not required.
-    #[serde(rename = "straggler_timeout_ms")]
-    pub patience_ms: u64,
+    pub straggler_timeout_ms: u64,
     /// How long a replica may deliver no data before a block read also queries the next.
     pub hedge_ms: u64,
     /// The delay before a request is resent after a lost or rejected connection, within one operation.
-    #[serde(rename = "resend_delay_ms")]
-    pub resend_pause_ms: u64,
+    pub resend_delay_ms: u64,
     /// How long requests are still delivered to replicas that were not needed for the acknowledgement.
     pub linger_ms: u64,
     /// The maximum backoff between two attempts of competing conditional writes.
-    #[serde(rename = "contention_backoff_max_ms")]
-    pub contention_pause_max_ms: u64,
+    pub contention_backoff_max_ms: u64,
     /// The time without progress after which storing or fetching a block fails.
     pub block_deadline_ms: u64,
     /// The interval at which nodes exchange their log positions and clock readings.
-    #[serde(rename = "status_interval_ms")]
-    pub greet_interval_ms: u64,
+    pub status_interval_ms: u64,
     /// The interval at which nodes exchange layouts. A node also starts an exchange as soon as it learns something.
     pub gossip_interval_ms: u64,
     /// The number of partitions that are synced concurrently.
     pub sync_parallelism: usize,
     /// The delay before an interrupted sync is retried.
-    #[serde(rename = "sync_retry_delay_ms")]
-    pub sync_pause_ms: u64,
+    pub sync_retry_delay_ms: u64,
     /// The rate limit for copying rows and blocks under client load, shared by all syncs of a node.
     pub sync_busy_bytes_per_s: u64,
     /// The interval of anti-entropy repair for blocks; rows are compared ten times as often. Detected corruption also
     /// triggers a repair.
-    #[serde(rename = "repair_interval_ms")]
-    pub repair_pause_ms: u64,
+    pub repair_interval_ms: u64,
     /// A node that has been unreachable for this long stores no data in a newly applied layout.
     pub absent_after_s: u64,
     /// The delay between the end of a scrub, which verifies the hash of every block, and the start of the next.
-    #[serde(rename = "scrub_interval_s")]
-    pub scrub_pause_s: u64,
+    pub scrub_interval_s: u64,
     /// The maximum read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
     pub scrub_bytes_per_s: u64,
     /// How far a stamp may be ahead of a replica's clock. A node with more clock skew cannot coordinate requests.
@@ -73,16 +66,13 @@ pub struct Limits {
     pub linger_bytes: usize,
     /// The maximum duration of an upload. After it, no row that refers to the upload's blocks is written, and only then
     /// may those blocks be collected.
-    #[serde(rename = "upload_timeout_max_s")]
-    pub upload_valid_s: u64,
+    pub upload_timeout_max_s: u64,
     /// Multipart uploads are aborted after this long without a write; 0 disables this.
     pub upload_idle_s: u64,
     /// The minimum timeout of an upload of known size.
-    #[serde(rename = "upload_timeout_min_s")]
-    pub upload_least_s: u64,
+    pub upload_timeout_min_s: u64,
     /// The slowest transfer rate that the timeout of an upload of known size allows for.
-    #[serde(rename = "upload_min_rate_kib_s")]
-    pub upload_slowest_kib_s: u64,
+    pub upload_min_rate_kib_s: u64,
     /// The time within which the completion of a multipart upload must finish; otherwise it is restarted.
     pub completion_valid_ms: u64,
     /// The minimum size of each part of a multipart upload except the last. S3 specifies it and clients rely on it, so
@@ -97,26 +87,21 @@ pub struct Limits {
     /// How long a listing keeps scanning while it finds nothing to return.
     pub scan_deadline_ms: u64,
     /// How long buckets and access keys are cached. The outcome of a write never depends on a cached bucket.
-    #[serde(rename = "metadata_cache_ttl_ms")]
-    pub control_cache_ms: u64,
+    pub metadata_cache_ttl_ms: u64,
     /// If a bucket's deletion has not finished within this time, the next request that encounters it reopens the
     /// bucket.
     pub deletion_abandoned_ms: u64,
     /// The delay between two rounds of block garbage collection.
-    #[serde(rename = "gc_interval_ms")]
-    pub collect_pause_ms: u64,
+    pub gc_interval_ms: u64,
     /// How long a block's data is kept after its last reference is gone. A download that lasts longer than this after
     /// its object was deleted fails.
-    #[serde(rename = "gc_grace_ms")]
-    pub collect_grace_ms: u64,
+    pub gc_grace_ms: u64,
     /// The grace period while new data is rejected for lack of space. It is shorter because writes are waiting, and
     /// most downloads finish within it.
-    #[serde(rename = "gc_grace_full_ms")]
-    pub collect_grace_full_ms: u64,
+    pub gc_grace_full_ms: u64,
     /// The rate limit for garbage collection under client load, in row lookups and block deletions. Collection is
     /// faster on an idle node, and when it falls behind.
-    #[serde(rename = "gc_steps_per_s")]
-    pub collect_steps_per_s: u64,
+    pub gc_steps_per_s: u64,
     /// The age at which tombstones are purged.
     pub tombstone_age_s: u64,
     /// The interval between two checks of how evenly the shards of each bucket are spread.
@@ -130,20 +115,20 @@ impl Default for Limits {
         Limits {
             unconditional_writes: WriteMode::Available,
             request_deadline_ms: 5_000,
-            patience_ms: 150,
+            straggler_timeout_ms: 150,
             hedge_ms: 60,
-            resend_pause_ms: 50,
+            resend_delay_ms: 50,
             linger_ms: 3_000,
-            contention_pause_max_ms: 500,
+            contention_backoff_max_ms: 500,
             block_deadline_ms: 10_000,
-            greet_interval_ms: 1_000,
+            status_interval_ms: 1_000,
             gossip_interval_ms: 1_000,
             sync_parallelism: 8,
-            sync_pause_ms: 500,
+            sync_retry_delay_ms: 500,
             sync_busy_bytes_per_s: 32 << 20,
-            repair_pause_ms: 600_000,
+            repair_interval_ms: 600_000,
             absent_after_s: 900,
-            scrub_pause_s: 30 * 24 * 3600,
+            scrub_interval_s: 30 * 24 * 3600,
             scrub_bytes_per_s: 32 << 20,
             clock_skew_max_ms: 10_000,
             inline_max_bytes: 64 << 10,
@@ -153,21 +138,21 @@ impl Default for Limits {
             blocks_in_flight_bytes: 64 << 20,
             download_ahead_bytes: 64 << 20,
             linger_bytes: 32 << 20,
-            upload_valid_s: 24 * 3600,
+            upload_timeout_max_s: 24 * 3600,
             upload_idle_s: 7 * 24 * 3600,
-            upload_least_s: 600,
-            upload_slowest_kib_s: 16,
+            upload_timeout_min_s: 600,
+            upload_min_rate_kib_s: 16,
             completion_valid_ms: 30_000,
             part_min_bytes: PART_MIN_BYTES,
             scan_max_rows: 1_001,
             scan_max_bytes: 512 << 10,
             scan_deadline_ms: 30_000,
-            control_cache_ms: 2_000,
+            metadata_cache_ttl_ms: 2_000,
             deletion_abandoned_ms: 15_000,
-            collect_pause_ms: 60_000,
-            collect_grace_ms: 600_000,
-            collect_grace_full_ms: 60_000,
-            collect_steps_per_s: 100,
+            gc_interval_ms: 60_000,
+            gc_grace_ms: 600_000,
+            gc_grace_full_ms: 60_000,
+            gc_steps_per_s: 100,
             tombstone_age_s: 24 * 3600,
             shard_interval_ms: 20_000,
             shard_min_imbalance_bytes: 16 << 20,
@@ -199,8 +184,8 @@ impl Limits {
     /// The periods for which data outlives its version.
     pub fn grace_periods(&self) -> GracePeriods {
         GracePeriods {
-            normal_ms: self.collect_grace_ms,
-            low_space_ms: self.collect_grace_full_ms,
+            normal_ms: self.gc_grace_ms,
+            low_space_ms: self.gc_grace_full_ms,
         }
     }
 
@@ -208,7 +193,7 @@ impl Limits {
     pub fn idle_periods(&self) -> Option<IdlePeriods> {
         (self.upload_idle_s > 0).then(|| IdlePeriods {
             idle_us: self.upload_idle_s.saturating_mul(1_000_000),
-            part_us: self.upload_valid_s.saturating_mul(1_000_000),
+            part_us: self.upload_timeout_max_s.saturating_mul(1_000_000),
             skew_us: self.clock_skew_max_ms.saturating_mul(1000),
         })
     }

@@ -10,7 +10,7 @@ use super::Coordinator;
 pub enum BlockError {
     /// Too few replicas responded in time.
     #[error("too few replicas of a block responded in time")]
-    Unreached,
+    NoQuorum,
     /// Too many disks are full.
     #[error("too many disks are full")]
     Full,
@@ -52,7 +52,7 @@ impl BlockFailure {
 
     /// Whether a replica has rejected the request because too many are waiting for its disk.
     pub fn is_overload(&self) -> bool {
-        self.error == BlockError::Unreached && self.cause == Some(StorageFault::Overloaded)
+        self.error == BlockError::NoQuorum && self.cause == Some(StorageFault::Overloaded)
     }
 }
 
@@ -66,6 +66,6 @@ impl Coordinator {
     /// Hashes data off the network threads, so that it can be stored as a block.
     pub async fn hash_block(&self, data: Bytes, urgency: Urgency) -> Result<NamedBlock, BlockError> {
         let block = self.replica.hash_block(data, urgency).await;
-        block.map_err(|_| BlockError::Unreached)
+        block.map_err(|_| BlockError::NoQuorum)
     }
 }

@@ -59,7 +59,7 @@ impl Coordinator {
 
     /// Whether a time is later than any deadline that a correct clock can have set.
     pub fn is_far_ahead(&self, time_us: u64) -> bool {
-        let valid_us = self.limits.upload_valid_s.saturating_mul(1_000_000);
+        let valid_us = self.limits.upload_timeout_max_s.saturating_mul(1_000_000);
         time_us.saturating_sub(self.latest_us()) > valid_us.saturating_add(self.lead_max_us().saturating_mul(4))
     }
 
@@ -103,7 +103,7 @@ impl Coordinator {
         }
         match self.await_trust().await {
             Trust::Confirmed | Trust::Retained | Trust::Jumped { .. } => Ok(()),
-            Trust::Unknown => Err(ClusterError::Unreached),
+            Trust::Unknown => Err(ClusterError::NoQuorum),
             Trust::Disputed | Trust::Outvoted(_) | Trust::StartedBehind { .. } => Err(ClusterError::Clock),
         }
     }
@@ -135,12 +135,13 @@ impl Coordinator {
 
     /// The greatest stamp that this node's replica of a row rejects.
     fn local_bound(&self, row: &Address) -> Stamp {
-        let Ok(Some(cell)) = self.local_row(row, Fetch::Head) else {
+        let Ok(Some(cell)) = self.local_row(row, Fetch::Metadata) else {
             return Stamp::ZERO;
         };
         let epoch = self.replica.epoch(self.place_at(row).partition);
-        let floor = epoch.and_then(|epoch| self.replica.cells().floor(epoch).ok()?.value);
-        cell.promised.max(cell.ballot_or_floor(floor.unwrap_or_default()))
+        let watermark = epoch.and_then(|epoch| self.replica.cells().watermark(epoch).ok()?.value);
+        cell.promised
+            .max(cell.ballot_or_watermark(watermark.unwrap_or_default()))
     }
 
     /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes

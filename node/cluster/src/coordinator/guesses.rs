@@ -28,7 +28,7 @@ impl Coordinator {
         let call = Call::Row {
             key: address.key.clone(),
             gate: None,
-            request: Request::Read(Fetch::Head),
+            request: Request::Read(Fetch::Metadata),
         };
         let reply = self.call_nearby(&place, call).await?;
         let CallReply::Row {

@@ -31,7 +31,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
 use trellis_locks::Mutex;
@@ -269,7 +269,7 @@ impl Coordinator {
         let nodes = place.sets.members().into_iter().map(|member| place.node_of(member));
         let others = nodes.filter(|node| *node != self.me());
         let farthest = others.filter_map(|node| self.round_trip_to(node)).max();
-        let minimum = Duration::from_millis(self.limits.patience_ms);
+        let minimum = Duration::from_millis(self.limits.straggler_timeout_ms);
         self.env.clock.sleep(minimum.max(farthest.unwrap_or_default() * 2))
     }
 
@@ -299,7 +299,7 @@ impl Coordinator {
 
 /// A stamp issuer ID that has never been used.
 fn new_incarnation(env: &Env) -> Incarnation {
-    match lacks(NodeFlaw::StampsShared) {
+    match has_flaw(NodeFlaw::StampsShared) {
         true => Incarnation(1),
         false => Incarnation(env.random_u64()),
     }

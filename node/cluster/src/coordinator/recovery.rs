@@ -46,7 +46,7 @@ impl Coordinator {
         }
         let deadline = Duration::from_millis(self.limits.request_deadline_ms);
         let result = self.env.timeout(deadline, self.until_reconciled()).await;
-        result.map_err(|_| ClusterError::Unreached)
+        result.map_err(|_| ClusterError::NoQuorum)
     }
 
     /// Returns when a write to the bucket cannot reach a shard that has lost both its keys and its fence.

@@ -39,7 +39,7 @@ impl Coordinator {
         Attempt {
             circumstances,
             started_at: self.env.clock.monotonic(),
-            repair_interval: Duration::from_millis(self.limits.repair_pause_ms),
+            repair_interval: Duration::from_millis(self.limits.repair_interval_ms),
         }
     }
 
@@ -52,7 +52,7 @@ impl Coordinator {
         let mut previous = [false; 3];
         loop {
             self.env.clock.sleep(CHECK_INTERVAL).await;
-            let accepts_rows = self.replica.cells().rows.taking() == WriteAdmission::Everything;
+            let accepts_rows = self.replica.cells().rows.write_admission() == WriteAdmission::Everything;
             let accepts_blocks = store.accepts_blocks().await;
             let has_all_disks = !store.has_unavailable_disk();
             // Without a disk, a repair also lists the objects that need it, which depends on the other nodes.

@@ -75,7 +75,7 @@ impl Coordinator {
         if !matches!(owner.placement, Placement::Upload(_)) {
             return Err(Storage::Copies);
         }
-        let found = self.read_row(&Target::of(owner.clone()), Fetch::Head).await;
+        let found = self.read_row(&Target::of(owner.clone()), Fetch::Metadata).await;
         let row = found.ok().and_then(|found| found.accepted).ok_or(Storage::Unknown)?;
         // A read can leave a tombstone in the row of a part that is still being uploaded.
         let part = row.content.live().and_then(Row::part).ok_or(Storage::Unknown)?;
@@ -91,7 +91,9 @@ impl Coordinator {
         if let Some((storage, _)) = cache.get(&bucket) {
             return *storage;
         }
-        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await;
+        let found = self
+            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
+            .await;
         let storage = found.map_or(Storage::Unknown, |found| {
             found.live().map_or(Storage::Deleted, storage_in)
         });

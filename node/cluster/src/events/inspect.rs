@@ -125,7 +125,7 @@ impl Queue {
         let batch = self.batch(self.find(webhook)?, bucket)?;
         let events = batch.into_iter().map(|queued| QueuedEvent {
             id: event_id(&queued.key, &queued.entry),
-            event: format!("s3:{}", queued.stored.event.happened.name()),
+            event: format!("s3:{}", queued.stored.event.event_type.name()),
             key: queued.stored.event.key,
             time_ms: queued.stored.event.time_ms,
             sequencer: queued.stored.event.sequencer,

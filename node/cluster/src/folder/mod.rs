@@ -24,16 +24,16 @@ use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, is_system_dir};
 use trellis_storage::log::segment_number;
-use trellis_storage::{DataFolder, OpenError};
+use trellis_storage::{DataDirectory, OpenError};
 
 pub const IDENTITY_FILE: &str = "node.key";
 const DISK_FILE: &str = "disk-id";
 /// A marker that is created when the row store is first opened.
 const ROWS_MARKER_FILE: &str = "rows-began";
-pub const LOG_FOLDER: &str = "log";
+pub const LOG_DIRECTORY: &str = "log";
 pub(crate) const PEERS_FILE: &str = "peers";
 pub(crate) const CONTACTS_FILE: &str = "contacts.json";
-pub const ROWS_FOLDER: &str = "rows";
+pub const ROWS_DIRECTORY: &str = "rows";
 /// The directory that marks a drive of MinIO. The other entries of such a drive are buckets, which can have any name.
 const MINIO_MARKER: &str = ".minio.sys";
 /// The entries that may exist in a directory before it is initialised, apart from system directories: the block
@@ -49,7 +49,7 @@ const UNINITIALISED_ENTRIES: [&str; 8] = [
     "node.new",
 ];
 /// Only the node's user has access, because the directory can contain unencrypted objects.
-pub const FOLDER_MODE: u32 = 0o700;
+pub const DIRECTORY_MODE: u32 = 0o700;
 
 /// A node's ID, as configurations and commands show it: its public key and its disk ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -68,9 +68,9 @@ pub struct NotANodeName;
 
 /// A node's data directory, locked for this process.
 #[derive(Debug)]
-pub struct NodeFolder {
+pub struct NodeDirectory {
     /// The lock, held until this is dropped.
-    pub folder: DataFolder,
+    pub directory: DataDirectory,
     /// The node's key pair.
     pub identity: Identity,
     /// The disk ID, generated when the directory was initialised.
@@ -79,7 +79,7 @@ pub struct NodeFolder {
 
 /// The reason why a data directory cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum NodeDirectoryError {
     /// The directory is locked, corrupt, too new or unreadable.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -94,14 +94,14 @@ pub enum FolderError {
     NotInitialised(PathBuf),
     /// The directory contains no node, but other files.
     #[error(
-        "{folder} is not the data directory of a node, and contains other files, such as {found}. Check that the path \
+        "{directory} is not the data directory of a node, and contains other files, such as {found}. Check that the path \
          is correct and that its disk is mounted. To create a new node, specify a directory that is empty or does not \
          exist: `trellis node init --data DIR`{}",
         minio_advice(found)
     )]
     Occupied {
         /// The directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The name of one of those files.
         found: String,
     },
@@ -117,7 +117,7 @@ pub enum FolderError {
     Incomplete(PathBuf),
     /// The node had a row store, which is now missing.
     #[error(
-        "the rows of the node in {folder} are missing: {rows} contains no log segment. The node does not start, \
+        "the rows of the node in {directory} are missing: {rows} contains no log segment. The node does not start, \
          because it could undo acknowledged writes. If a disk belongs there, mount it. Otherwise, in a cluster, \
          replace the node: run `trellis invite` on a healthy node, then `trellis join LINE --replace NODE` with an \
          empty data directory, and keep this one. On a single node, run `trellis salvage` to see what is lost and to \
@@ -125,13 +125,13 @@ pub enum FolderError {
     )]
     RowsGone {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory of the commit log.
         rows: PathBuf,
     },
     /// The configured initial layout differs from the one that the node first started with.
     #[error(
-        "the initial layout in the configuration differs from the one that the node in {folder} first started with. \
+        "the initial layout in the configuration differs from the one that the node in {directory} first started with. \
          That layout identifies the cluster and can no longer change, because data is already stored or another node \
          has joined. Undo the change to [initial_layout]{differences}; addresses may differ. Start the node, and then \
          make the change with `trellis layout assign` (zones and capacities), `trellis layout config` (replicas), or \
@@ -140,13 +140,13 @@ pub enum FolderError {
     )]
     OtherLayout {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// A description of the differences, or empty if they are unknown.
         differences: String,
     },
     /// The cluster secret is not the one that the data was written with.
     #[error(
-        "the cluster secret is not the one that the data in {folder} was written with: its fingerprint is \
+        "the cluster secret is not the one that the data in {directory} was written with: its fingerprint is \
          {fingerprint}, but {cause}. The node does not start, because it could not decrypt access keys and encrypted \
          objects. Restore the original secret from a backup or another node, in cluster_secret_file or \
          TRELLIS_CLUSTER_SECRET. If the secret was rotated while this node was offline, start the node while another \
@@ -154,7 +154,7 @@ pub enum FolderError {
     )]
     OtherSecret {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The fingerprint of the rejected secret.
         fingerprint: String,
         /// The evidence against the secret.
@@ -170,16 +170,16 @@ pub enum FolderError {
     SecretMissing(PathBuf),
 }
 
-impl NodeFolder {
+impl NodeDirectory {
     /// Opens the data directory of an existing node.
-    pub fn open(path: &Path) -> Result<Self, FolderError> {
+    pub fn open(path: &Path) -> Result<Self, NodeDirectoryError> {
         read_name(path)?;
-        let directory = DataFolder::open(path)?;
-        let not_initialised = || FolderError::NotInitialised(path.to_owned());
+        let directory = DataDirectory::open(path)?;
+        let not_initialised = || NodeDirectoryError::NotInitialised(path.to_owned());
         let disk = read_disk_id(path)?.ok_or_else(not_initialised)?;
         let identity = Identity::load(&path.join(IDENTITY_FILE))?.ok_or_else(not_initialised)?;
-        let node = NodeFolder {
-            folder: directory,
+        let node = NodeDirectory {
+            directory,
             identity,
             disk,
         };
@@ -187,15 +187,15 @@ impl NodeFolder {
     }
 
     /// Opens a data directory, and creates a new node if the directory is empty or does not exist.
-    pub fn open_or_create(path: &Path, env: &Env) -> Result<Self, FolderError> {
+    pub fn open_or_create(path: &Path, env: &Env) -> Result<Self, NodeDirectoryError> {
         match read_name(path) {
-            Ok(_) | Err(FolderError::NotInitialised(_)) => {}
+            Ok(_) | Err(NodeDirectoryError::NotInitialised(_)) => {}
             Err(error) => return Err(error),
         }
         let is_new = !path.exists();
-        let directory = DataFolder::open(path)?;
+        let directory = DataDirectory::open(path)?;
         if is_new {
-            let result = fs::set_permissions(path, Permissions::from_mode(FOLDER_MODE));
+            let result = fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE));
             result.map_err(secret_file::io_error(path))?;
         }
         let disk = match read_disk_id(path)? {
@@ -203,8 +203,8 @@ impl NodeFolder {
             None => create_disk_id(path, env)?,
         };
         let identity = Identity::load_or_create(&path.join(IDENTITY_FILE))?;
-        let node = NodeFolder {
-            folder: directory,
+        let node = NodeDirectory {
+            directory,
             identity,
             disk,
         };
@@ -220,8 +220,8 @@ impl NodeFolder {
     }
 
     /// Records that the node has a row store, so that [`check_rows`] can detect its loss.
-    pub fn mark_rows_created(&self) -> Result<(), FolderError> {
-        let path = self.folder.path().join(ROWS_MARKER_FILE);
+    pub fn mark_rows_created(&self) -> Result<(), NodeDirectoryError> {
+        let path = self.directory.path().join(ROWS_MARKER_FILE);
         match path.exists() {
             true => Ok(()),
             false => Ok(secret_file::write_public(
@@ -233,22 +233,22 @@ impl NodeFolder {
 
     /// The directory of the row store.
     pub fn rows(&self) -> PathBuf {
-        self.folder.path().join(ROWS_FOLDER)
+        self.directory.path().join(ROWS_DIRECTORY)
     }
 
     /// The directory of the commit log.
     pub fn log(&self) -> PathBuf {
-        self.rows().join(LOG_FOLDER)
+        self.rows().join(LOG_DIRECTORY)
     }
 
     /// The file that records the commit positions of peers.
     pub fn peers(&self) -> PathBuf {
-        self.folder.path().join(PEERS_FILE)
+        self.directory.path().join(PEERS_FILE)
     }
 
     /// The file that stores the addresses of other nodes.
     pub fn contacts(&self) -> PathBuf {
-        self.folder.path().join(CONTACTS_FILE)
+        self.directory.path().join(CONTACTS_FILE)
     }
 }
 
@@ -274,7 +274,7 @@ impl NodeName {
 }
 
 /// Reads the ID of the node in a data directory, even while that node is running.
-pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
+pub fn read_name(path: &Path) -> Result<NodeName, NodeDirectoryError> {
     let disk = read_disk_id(path)?;
     let identity = Identity::load(&path.join(IDENTITY_FILE))?;
     match disk.zip(identity) {
@@ -288,12 +288,12 @@ pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
 
 /// The directory of the row store in the data directory `data_dir`.
 pub fn rows_of(data_dir: &Path) -> PathBuf {
-    data_dir.join(ROWS_FOLDER)
+    data_dir.join(ROWS_DIRECTORY)
 }
 
 /// Fails if the node has lost its row store, which must not be mistaken for the empty store of a new node.
-pub fn check_rows(directory: &Path) -> Result<(), FolderError> {
-    let log = directory.join(ROWS_FOLDER).join(LOG_FOLDER);
+pub fn check_rows(directory: &Path) -> Result<(), NodeDirectoryError> {
+    let log = directory.join(ROWS_DIRECTORY).join(LOG_DIRECTORY);
     let is_foreign = |entry: fs::DirEntry| segment_number(&entry.file_name().to_string_lossy()).is_none();
     let is_empty = match fs::read_dir(&log) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_foreign)),
@@ -302,8 +302,8 @@ pub fn check_rows(directory: &Path) -> Result<(), FolderError> {
         Err(_) => false,
     };
     match is_empty && directory.join(ROWS_MARKER_FILE).exists() {
-        true => Err(FolderError::RowsGone {
-            folder: directory.to_owned(),
+        true => Err(NodeDirectoryError::RowsGone {
+            directory: directory.to_owned(),
             rows: log,
         }),
         false => Ok(()),
@@ -312,31 +312,31 @@ pub fn check_rows(directory: &Path) -> Result<(), FolderError> {
 
 /// Whether a node has ever opened its row store in this directory.
 pub fn has_run(directory: &Path) -> bool {
-    directory.join(ROWS_FOLDER).exists() || directory.join(ROWS_MARKER_FILE).exists()
+    directory.join(ROWS_DIRECTORY).exists() || directory.join(ROWS_MARKER_FILE).exists()
 }
 
 /// Fails if the node in this directory has run, and so depends on an existing cluster secret.
-pub fn check_may_generate_secret(directory: &Path) -> Result<(), FolderError> {
+pub fn check_may_generate_secret(directory: &Path) -> Result<(), NodeDirectoryError> {
     match has_run(directory) {
-        true => Err(FolderError::SecretMissing(directory.to_owned())),
+        true => Err(NodeDirectoryError::SecretMissing(directory.to_owned())),
         false => Ok(()),
     }
 }
 
 /// Fails if this directory, which is to hold the data directories of several nodes, is itself a data directory
 /// of Trellis or MinIO.
-pub fn check_no_node(directory: &Path) -> Result<(), FolderError> {
+pub fn check_no_node(directory: &Path) -> Result<(), NodeDirectoryError> {
     check_not_minio(directory)?;
     match directory.join(IDENTITY_FILE).exists() {
-        true => Err(FolderError::HasNode(directory.to_owned())),
+        true => Err(NodeDirectoryError::HasNode(directory.to_owned())),
         false => Ok(()),
     }
 }
 
-fn check_not_minio(directory: &Path) -> Result<(), FolderError> {
+fn check_not_minio(directory: &Path) -> Result<(), NodeDirectoryError> {
     match directory.join(MINIO_MARKER).exists() {
-        true => Err(FolderError::Occupied {
-            folder: directory.to_owned(),
+        true => Err(NodeDirectoryError::Occupied {
+            directory: directory.to_owned(),
             found: MINIO_MARKER.to_owned(),
         }),
         false => Ok(()),
@@ -354,18 +354,18 @@ fn minio_advice(found: &str) -> &'static str {
 }
 
 /// The error for a directory without a complete node. Only `NotInitialised` allows a node to be created there.
-fn missing_node_error(path: &Path) -> FolderError {
+fn missing_node_error(path: &Path) -> NodeDirectoryError {
     if let Err(error) = check_not_minio(path) {
         return error;
     }
     let directory = path.to_owned();
-    if path.join(ROWS_FOLDER).exists() {
-        return FolderError::Incomplete(directory);
+    if path.join(ROWS_DIRECTORY).exists() {
+        return NodeDirectoryError::Incomplete(directory);
     }
     match find_other_file(path) {
-        Ok(None) => FolderError::NotInitialised(directory),
-        Ok(Some(file_name)) => FolderError::Occupied {
-            folder: directory,
+        Ok(None) => NodeDirectoryError::NotInitialised(directory),
+        Ok(Some(file_name)) => NodeDirectoryError::Occupied {
+            directory,
             found: file_name,
         },
         Err(error) => secret_file::io_error(path)(error).into(),
@@ -387,7 +387,7 @@ fn find_other_file(directory: &Path) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-fn read_disk_id(directory: &Path) -> Result<Option<[u8; 16]>, FolderError> {
+fn read_disk_id(directory: &Path) -> Result<Option<[u8; 16]>, NodeDirectoryError> {
     let path = directory.join(DISK_FILE);
     let Some(text) = read_public(&path)? else {
         return Ok(None);
@@ -396,7 +396,7 @@ fn read_disk_id(directory: &Path) -> Result<Option<[u8; 16]>, FolderError> {
     Ok(Some(unhex(text.trim()).ok_or_else(malformed)?))
 }
 
-fn create_disk_id(directory: &Path, env: &Env) -> Result<[u8; 16], FolderError> {
+fn create_disk_id(directory: &Path, env: &Env) -> Result<[u8; 16], NodeDirectoryError> {
     let disk = env.random_id();
     secret_file::write_public(&directory.join(DISK_FILE), &format!("{}\n", hex(&disk)))?;
     Ok(disk)

@@ -50,7 +50,9 @@ fn limits_address() -> Address {
 
 /// Reads the limits from a quorum.
 async fn read_limits(coordinator: &Coordinator) -> Option<BandwidthLimits> {
-    let limits_row = coordinator.read_row(&Target::of(limits_address()), Fetch::Head).await;
+    let limits_row = coordinator
+        .read_row(&Target::of(limits_address()), Fetch::Metadata)
+        .await;
     parse(limits_row.ok()?.into_live())
 }
 

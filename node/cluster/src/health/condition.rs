@@ -12,7 +12,7 @@ use trellis_link::Message;
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::VersionedKey;
-use trellis_storage::FOLDER_FORMAT;
+use trellis_storage::DATA_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::conversion::ConversionReport;
@@ -73,7 +73,8 @@ pub struct Condition {
     /// The partitions that it has not compared with other replicas since it started.
     pub uncompared: Vec<Partition>,
     /// The partitions whose missing data it has no space for.
-    pub without_room: Vec<Partition>,
+    #[serde(rename = "without_room")]
+    pub without_capacity: Vec<Partition>,
     /// The error after which its row store has closed, if any.
     pub closed: Option<String>,
     /// Its disks.
@@ -81,7 +82,8 @@ pub struct Condition {
     /// The newest row format that its binary can read. A node that omits this field reads format 3.
     pub reads_format: Option<u32>,
     /// The format of its data directory.
-    pub folder_format: Option<u32>,
+    #[serde(rename = "folder_format")]
+    pub data_format: Option<u32>,
     /// Its long-running background work.
     pub work: Vec<WorkProgress>,
     /// Whether it rejects all requests, because of its data directory or a forced layout.
@@ -177,11 +179,11 @@ impl StatusServer<'_> {
             stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
             conversion: (conversion != ConversionReport::default()).then_some(conversion),
             uncompared: copies.uncompared(&assigned),
-            without_room: copies.without_space(),
+            without_capacity: copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),
             disks,
-            reads_format: Some(FOLDER_FORMAT),
-            folder_format: Some(self.replica.rows_format()),
+            reads_format: Some(DATA_FORMAT),
+            data_format: Some(self.replica.rows_format()),
             work: self.replica.repairs().workers.long_runs(&self.replica.env),
         }
     }

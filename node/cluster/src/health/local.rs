@@ -39,6 +39,6 @@ fn current_epoch(replica: &Replica, partition: Partition) -> Option<PartitionEpo
 }
 
 fn load(replica: &Replica, epoch: PartitionEpoch, key: &[u8]) -> Option<Option<Row>> {
-    let accepted = replica.cells().load(epoch, key, Fetch::Head).ok()?.value.accepted;
+    let accepted = replica.cells().load(epoch, key, Fetch::Metadata).ok()?.value.accepted;
     Some(accepted.and_then(|accepted| accepted.content.live().cloned()))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde::{Deserialize, Deserializer, Serialize};
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -25,7 +25,8 @@ use crate::layouts::LayoutSnapshot;
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
     /// The node does not respond.
-    Away,
+    #[serde(rename = "away")]
+    Offline,
     /// The node has stopped serving because its data directory is an outdated copy.
     OldCopy,
     /// The node references blocks of which no replica remains.
@@ -35,7 +36,8 @@ pub enum Reason {
     /// The node is still copying the partitions that a new layout assigned to it.
     Syncing,
     /// A disk that may hold blocks of the node is unavailable.
-    DiskAway,
+    #[serde(rename = "disk-away")]
+    DiskOffline,
     /// The node rejected writes, or cannot copy missing data, because it has no free space.
     DiskFull,
     /// Writes to one of the node's disks neither complete nor fail.
@@ -65,12 +67,12 @@ impl Reason {
             | Reason::Missed
             | Reason::Comparing
             | Reason::Starting => Reason::Comparing,
-            Reason::Away
+            Reason::Offline
             | Reason::OldCopy
             | Reason::Lost
             | Reason::Behind
             | Reason::Syncing
-            | Reason::DiskAway
+            | Reason::DiskOffline
             | Reason::Outdated => self,
         }
     }
@@ -78,12 +80,12 @@ impl Reason {
     /// The reason as a clause about the node.
     pub fn description(self) -> &'static str {
         match self {
-            Reason::Away => "it does not respond",
+            Reason::Offline => "it does not respond",
             Reason::OldCopy => "its data directory is an outdated copy",
             Reason::Lost => "no replica of some blocks remains",
             Reason::Behind => "it has not received the latest layout yet",
             Reason::Syncing => "it is copying data for the latest layout",
-            Reason::DiskAway => "a block disk is missing",
+            Reason::DiskOffline => "a block disk is missing",
             Reason::DiskFull => "it has no free space",
             Reason::DiskStalled => "a disk is stalled",
             Reason::Failing => "it has a storage error; check its log",
@@ -105,12 +107,12 @@ impl Reason {
     pub fn is_only_unverified(self) -> bool {
         match self {
             Reason::Starting | Reason::Outdated => true,
-            Reason::Away
+            Reason::Offline
             | Reason::OldCopy
             | Reason::Lost
             | Reason::Behind
             | Reason::Syncing
-            | Reason::DiskAway
+            | Reason::DiskOffline
             | Reason::DiskStalled
             | Reason::DiskFull => false,
             Reason::Failing | Reason::Clock | Reason::Missed | Reason::Comparing => false,
@@ -136,7 +138,7 @@ pub(super) fn unsynced_reason(
     node: NodeId,
     partition: Partition,
 ) -> Option<Reason> {
-    if lacks(NodeFlaw::FullUnseen) {
+    if has_flaw(NodeFlaw::FullUnseen) {
         return None;
     }
     let condition = reports.conditions.get(&node).and_then(ConditionReply::condition);
@@ -148,7 +150,7 @@ pub(super) fn unsynced_reason(
     }
     let Some(report) = reports.nodes.get(&node) else {
         let is_closed = condition.is_some_and(|condition| condition.closed.is_some());
-        return Some(if is_closed { Reason::Failing } else { Reason::Away });
+        return Some(if is_closed { Reason::Failing } else { Reason::Offline });
     };
     let missed = reports.missed.get(&(node, partition));
     if report.is_old_copy {
@@ -158,11 +160,11 @@ pub(super) fn unsynced_reason(
     } else if report.layout != newest.version {
         Some(Reason::Behind)
     } else if report.unsynced.contains(&partition) {
-        let is_full = condition.is_some_and(|condition| condition.without_room.contains(&partition));
+        let is_full = condition.is_some_and(|condition| condition.without_capacity.contains(&partition));
         Some(if is_full { Reason::DiskFull } else { Reason::Syncing })
     } else if missed.is_some() || report.doubtful.contains(&partition) {
-        Some(match report.disk_away && newest.is_block_partition(partition) {
-            true => Reason::DiskAway,
+        Some(match report.disk_offline && newest.is_block_partition(partition) {
+            true => Reason::DiskOffline,
             false => missing_reason(missed.copied(), condition, partition),
         })
     } else if report.outdated.contains(&partition) {
@@ -187,7 +189,7 @@ pub(super) fn only_verifies(
     // A sync that fails holds up the migration, so it must remain a problem in the status.
     let is_failing = |sync: &WorkerReport| {
         let failed_at_ms = sync.last_error.as_ref().map(|error| error.at_ms);
-        sync.state == WorkerState::Paused || failed_at_ms > Some(report.whole_until_us / 1000)
+        sync.state == WorkerState::Paused || failed_at_ms > Some(report.complete_until_us / 1000)
     };
     let layouts = Vec::from_iter(snapshot.peer.knowledge.since(snapshot.synced(partition, node)));
     // The owners of a forced layout must merge their data.
@@ -202,15 +204,13 @@ pub(super) fn only_verifies(
 /// condition.
 fn missing_reason(missed: Option<Miss>, condition: Option<&Condition>, partition: Partition) -> Reason {
     let reported = |predicate: &dyn Fn(&Condition) -> bool| condition.is_some_and(predicate);
-    let is_full = reported(&|condition| condition.without_room.contains(&partition));
+    let is_full = reported(&|condition| condition.without_capacity.contains(&partition));
     match missed {
         _ if is_full => Reason::DiskFull,
         Some(Miss::Full) => Reason::DiskFull,
         // The write timed out while the replica was waiting for free space.
-        Some(Miss::Unreached) if reported(&|condition| condition.has_disk_in_state(DiskState::Full)) => {
-            Reason::DiskFull
-        }
-        Some(Miss::Unreached) => Reason::Missed,
+        Some(Miss::NoReply) if reported(&|condition| condition.has_disk_in_state(DiskState::Full)) => Reason::DiskFull,
+        Some(Miss::NoReply) => Reason::Missed,
         Some(Miss::Clock) => Reason::Clock,
         Some(Miss::Failed) => Reason::Failing,
         None if reported(&|condition| condition.uncompared.contains(&partition)) => Reason::Starting,

@@ -240,7 +240,7 @@ pub fn combine_reports(snapshot: &LayoutSnapshot, mut reports: NodeReports) -> R
     estimate_from_bytes(&mut groups, &mut reports.conditions);
     withhold_partial_estimates(&mut groups, &mut reports);
     let storage_nodes = reports.nodes.values().filter(|report| report.partitions > 0);
-    let until = storage_nodes.map(|report| report.whole_until_us).min();
+    let until = storage_nodes.map(|report| report.complete_until_us).min();
     Redundancy {
         layout: newest.version,
         full_until_us: until.filter(|_| groups.is_empty()),
@@ -355,7 +355,9 @@ pub fn estimate_missing(
             Reason::Syncing | Reason::Comparing | Reason::DiskFull | Reason::Failing | Reason::Clock | Reason::Missed,
             None,
         ) => Amount::default(),
-        (Reason::Away | Reason::OldCopy | Reason::Lost | Reason::Behind | Reason::DiskAway, _) => Amount::default(),
+        (Reason::Offline | Reason::OldCopy | Reason::Lost | Reason::Behind | Reason::DiskOffline, _) => {
+            Amount::default()
+        }
         (Reason::Starting | Reason::Outdated | Reason::DiskStalled, _) => Amount::default(),
     };
     if witness == Some(node) {
@@ -396,11 +398,11 @@ pub fn group_by_node(affected: &[UnderReplicated], nodes: &BTreeMap<NodeId, Repl
 pub fn estimate_seconds_left(report: &ReplicaReport, reason: Reason) -> Option<u64> {
     match reason {
         // The time of a node's or disk's return is unknown, and a new layout arrives soon.
-        Reason::Away | Reason::DiskAway | Reason::DiskStalled | Reason::Behind => None,
+        Reason::Offline | Reason::DiskOffline | Reason::DiskStalled | Reason::Behind => None,
         // These need action by an operator.
         Reason::OldCopy | Reason::Lost | Reason::DiskFull | Reason::Failing | Reason::Clock => None,
         // The comparison is waiting for an unreachable node.
-        Reason::Outdated if !report.away.is_empty() => None,
+        Reason::Outdated if !report.offline.is_empty() => None,
         // A comparison follows the sync.
         Reason::Syncing => {
             let left_s = report.sync.as_ref()?.seconds_left?;

@@ -10,7 +10,8 @@ use crate::sync::Arc;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Disk"))]
 pub struct DiskReport {
     /// The path of the directory.
-    pub folder: String,
+    #[serde(rename = "folder")]
+    pub directory: String,
     /// The kind of data in the directory.
     pub holds: DiskContents,
     /// The size of its file system, or null if it is unknown.
@@ -51,7 +52,8 @@ pub enum DiskState {
     /// The disk is mounted read-only, or a write failed.
     ReadOnly,
     /// The disk is missing.
-    Away,
+    #[serde(rename = "away")]
+    Offline,
     /// The disk is temporarily out of use and returns to use automatically.
     Resting,
     /// Writes neither complete nor fail.

@@ -22,7 +22,7 @@ pub enum Miss {
     /// It had a local error, which it has logged.
     Failed,
     /// It did not reply in time, or had a different view of the layouts.
-    Unreached,
+    NoReply,
 }
 
 /// The missed writes, by node and partition.
@@ -59,7 +59,7 @@ impl Misses {
 
     /// Records a missed write that another node coordinated, and cannot report itself.
     pub(crate) fn record_forwarded(&self, node: NodeId, partition: Partition) {
-        self.insert(node, partition, Miss::Unreached, true);
+        self.insert(node, partition, Miss::NoReply, true);
     }
 
     fn insert(&self, node: NodeId, partition: Partition, reason: Miss, is_forwarded: bool) {

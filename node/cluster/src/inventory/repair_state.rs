@@ -53,17 +53,20 @@ pub struct ReplicaReport {
     pub outdated: Vec<Partition>,
     /// All writes acknowledged before this time are on the node, except in the `unsynced`, `doubtful` and `outdated`
     /// partitions. In microseconds since the Unix epoch, by the node's clock.
-    pub whole_until_us: u64,
+    #[serde(rename = "whole_until_us")]
+    pub complete_until_us: u64,
     /// The number of referenced blocks of which no replica remains, by partition.
     #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<u16, u64>"))]
     pub lost: BTreeMap<Partition, u64>,
     /// Whether the node has stopped serving because its data directory is an older copy than its peers have seen.
     pub is_old_copy: bool,
     /// Whether a disk that may hold blocks is unavailable.
-    pub disk_away: bool,
+    #[serde(rename = "disk_away")]
+    pub disk_offline: bool,
     /// The internal numeric IDs of the nodes in the layout that did not respond to the last request.
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u64>"))]
-    pub away: Vec<NodeId>,
+    #[serde(rename = "away")]
+    pub offline: Vec<NodeId>,
     /// The size of each partition at its last count, plus the data that was copied to it since.
     #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<u16, Count>"))]
     pub held: BTreeMap<Partition, Count>,
@@ -207,8 +210,8 @@ impl RepairState {
             outdated,
             lost,
             is_old_copy: false,
-            disk_away: false,
-            away: self.contact.unreachable(|node| storage_nodes.contains(&node)),
+            disk_offline: false,
+            offline: self.contact.unreachable(|node| storage_nodes.contains(&node)),
             held: self.copies.all_sizes(),
             sync: self.workers.of(env, Job::Migration),
             comparison_left_s: self
@@ -216,7 +219,7 @@ impl RepairState {
                 .or_else(|| self.next_round_s(env))
                 // No comparison repairs a row that has stayed corrupt.
                 .filter(|_| self.corrupt.get().count == 0),
-            whole_until_us: if in_sync_until_us == u64::MAX {
+            complete_until_us: if in_sync_until_us == u64::MAX {
                 0
             } else {
                 in_sync_until_us

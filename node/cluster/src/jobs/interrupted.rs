@@ -16,7 +16,7 @@ pub enum Interrupted {
     #[error("a newer layout arrived or an older one was retired; the sync will restart")]
     ViewChanged,
     #[error("too few nodes respond")]
-    Unreached,
+    NoQuorum,
     /// No reachable node has a block that was, or may have been, acknowledged.
     #[error("{explanation}")]
     BlockMissing {
@@ -66,7 +66,7 @@ impl Interrupted {
         let lacks_row_space = !replica.is_block_partition(partition) || replica.is_full();
         match self {
             _ if self.is_view_change() => None,
-            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::Gated | Interrupted::Layouts(_) => None,
+            Interrupted::ViewChanged | Interrupted::NoQuorum | Interrupted::Gated | Interrupted::Layouts(_) => None,
             Interrupted::SetAside { cause, .. } => Some(*cause),
             _ if self.is_full() && lacks_row_space => Some(Cause::LocalRows),
             Interrupted::Full | Interrupted::BlockStore(BlockStoreError::Blocks(_)) => Some(Cause::LocalDisks),
@@ -84,7 +84,7 @@ impl Interrupted {
             Interrupted::Cells(error) => error.is_full(),
             Interrupted::BlockStore(error) => error.is_full(),
             Interrupted::Refused(error) => error.is_full(),
-            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
+            Interrupted::ViewChanged | Interrupted::NoQuorum | Interrupted::BlockMissing { .. } => false,
             Interrupted::Gated | Interrupted::Rejected(_) | Interrupted::Layouts(_) => false,
         }
     }

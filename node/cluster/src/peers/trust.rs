@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_env::tags::message::GREETING;
 use trellis_env::{CollectTree, Env};
 use trellis_link::{Lane, Message, Network, PeerId};
@@ -304,7 +304,7 @@ impl PeerTrust {
             self.record_activity();
         }
         let missing = self.peer_logs().check_greeting(from, &greeting);
-        let missing = missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed));
+        let missing = missing.filter(|_| !has_flaw(NodeFlaw::OldCopyUnnoticed));
         if let Some(missing) = missing {
             let ends_at = greeting.opened_at;
             tracing::error!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::Clock;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_spec::row::BlockName;
 use trellis_storage::{BlocksError, Position};
 
@@ -25,7 +25,7 @@ pub(crate) struct ReplyDeadline<'a> {
 
 impl ReplyDeadline<'_> {
     pub(crate) fn has_passed(&self) -> bool {
-        self.clock.monotonic() >= self.at && !lacks(NodeFlaw::FixedBlockDeadline)
+        self.clock.monotonic() >= self.at && !has_flaw(NodeFlaw::FixedBlockDeadline)
     }
 }
 

@@ -13,8 +13,8 @@
 //!
 //! The request specifies what a digest covers ([`DigestScope`]), so that all replicas omit the same tombstones, if any.
 //!
-//! `docs/design/anti-entropy.md` describes the comparison. The *floor*, or purge watermark, is the stamp above which a
-//! replica has purged no tombstone (`docs/design/tombstones.md`).
+//! `docs/design/anti-entropy.md` describes the comparison. The *watermark*, or purge watermark, is the stamp above
+//! which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 use std::time::Duration;
 
@@ -44,14 +44,14 @@ impl Digests<'_> {
     pub async fn digest(&self, context: RequestContext, scope: DigestScope) -> Result<CallReply, ReplicaError> {
         let tree = self.tree(context, scope).await?;
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
-        let floor = self
+        let watermark = self
             .replica
             .cells()
-            .floor(PartitionEpoch::of(&self.replica.admit(context)?))?;
-        self.replica.durable(floor.written_at).await?;
+            .watermark(PartitionEpoch::of(&self.replica.admit(context)?))?;
+        self.replica.durable(watermark.written_at).await?;
         Ok(CallReply::Digest {
             root: self.replica.repairs().sent_trees.insert(context.partition, tree),
-            floor: floor.value.unwrap_or_default(),
+            watermark: watermark.value.unwrap_or_default(),
         })
     }
 

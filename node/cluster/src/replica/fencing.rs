@@ -5,7 +5,7 @@
 //! gates and its fences.
 
 use bytes::Bytes;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::register::Reply;
@@ -52,7 +52,7 @@ impl RequestContext {
             view: envelope.view,
             newest: envelope.newest,
             fence: None,
-            purpose: if envelope.call.needs_floor() {
+            purpose: if envelope.call.needs_watermark() {
                 Purpose::Service
             } else {
                 Purpose::Transfer
@@ -95,7 +95,7 @@ impl RequestContext {
             local_newest: snapshot.mark(),
             view: self.view,
             sender_newest: self.newest,
-            needs_floor: self.purpose == Purpose::Service,
+            needs_watermark: self.purpose == Purpose::Service,
         }
     }
 }
@@ -285,7 +285,7 @@ impl Replica {
 
     /// Waits until the log is durable up to `position`, and so is the current view.
     pub async fn durable(&self, position: Position) -> Result<(), ReplicaError> {
-        if lacks(NodeFlaw::AnswersBeforeDurable) {
+        if has_flaw(NodeFlaw::AnswersBeforeDurable) {
             return Ok(());
         }
         let position = position.max(self.layouts.now().written_at);
@@ -358,7 +358,7 @@ impl Replica {
         let PartitionEpoch { partition, entered } = epoch;
         let synced = snapshot.synced(partition, snapshot.peer.me);
         // Any stored watermark, even zero, was written by a sync after the node entered the partition.
-        let is_raised = synced < entered && self.cells().floor(epoch)?.value.is_some();
+        let is_raised = synced < entered && self.cells().watermark(epoch)?.value.is_some();
         let raised = if is_raised { entered } else { LayoutVersion::default() };
         Ok(Openness { synced, raised })
     }

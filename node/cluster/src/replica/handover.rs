@@ -188,7 +188,7 @@ impl Replica {
             return Ok((Report::Moved(fence.bucket), Position::default()));
         }
         let loaded = match self.cells.load(epoch, key, Fetch::Full) {
-            Err(error) if error.is_corrupt() => self.cells.load(epoch, key, Fetch::Head),
+            Err(error) if error.is_corrupt() => self.cells.load(epoch, key, Fetch::Metadata),
             loaded => loaded,
         };
         let (row, written_at) = match loaded {
@@ -253,7 +253,7 @@ impl Replica {
         self.read(|| {
             let _rows = self.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&self.admit(context)?);
-            let head = self.cells.load(epoch, key, Fetch::Head)?.value;
+            let head = self.cells.load(epoch, key, Fetch::Metadata)?.value;
             let is_accepted = accepts_body(body_digest(&head), offered);
             if is_accepted {
                 self.row_repair().store_body(epoch, key, &blob)?;

@@ -79,7 +79,7 @@ use page_slots::PageSlots;
 use rows::RowReplica;
 use rows::abridged::AbridgedCall;
 use rows::corrupt::RowRepair;
-use rows::floors::ActivePulls;
+use rows::watermarks::ActivePulls;
 use shards::{ShardReplica, ShardState};
 use versions::VersionReplica;
 
@@ -466,7 +466,7 @@ impl Replica {
                 written_at: Position::default(),
             });
         };
-        let cell = self.cells.load(epoch, key, Fetch::Head)?;
+        let cell = self.cells.load(epoch, key, Fetch::Metadata)?;
         let ballot = cell.value.ballot();
         let row = cell
             .value

@@ -104,7 +104,7 @@ impl Replica {
     /// Whether new rows are rejected for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         let rows = &self.cells().rows;
-        rows.taking() != WriteAdmission::Everything && rows.fault().is_none()
+        rows.write_admission() != WriteAdmission::Everything && rows.fault().is_none()
     }
 
     #[boxed]

@@ -68,11 +68,11 @@ impl<'a> ShardClient<'a> {
     /// Stores a shard's fence on a quorum, and returns the highest purge watermark of those replicas.
     pub async fn fence(self, shard: ShardId) -> Result<Stamp, ClusterError> {
         let mut highest = Stamp::ZERO;
-        for response in self.send_fenced(shard, Request::Floor).await?.by_node.into_values() {
-            let Response::Floor(floor) = response else {
-                return Err(ClusterError::Unreached);
+        for response in self.send_fenced(shard, Request::Watermark).await?.by_node.into_values() {
+            let Response::Watermark(watermark) = response else {
+                return Err(ClusterError::NoQuorum);
             };
-            highest = highest.max(floor);
+            highest = highest.max(watermark);
         }
         Ok(highest)
     }
@@ -100,7 +100,7 @@ impl<'a> ShardClient<'a> {
         }
         sizes.sort_unstable();
         let median = sizes.get(sizes.len().saturating_sub(1) / 2);
-        median.copied().ok_or(ClusterError::Unreached)
+        median.copied().ok_or(ClusterError::NoQuorum)
     }
 
     /// The sizes of all shards, in key order.
@@ -136,7 +136,7 @@ impl<'a> ShardClient<'a> {
                 return Ok(cut);
             }
         }
-        Err(ClusterError::Unreached)
+        Err(ClusterError::NoQuorum)
     }
 
     async fn until_absent(self, node: NodeId) {
@@ -172,7 +172,7 @@ impl<'a> ShardClient<'a> {
         loop {
             let mut place = coordinator.place_shard(shard, Spread::Majorities);
             if !coordinator.recovery.now().trusts_cache::<NodeRules>(self.forced) {
-                return Err(ClusterError::Unreached);
+                return Err(ClusterError::NoQuorum);
             }
             if let Some(header) = &header {
                 place = place.with_header(header.clone());
@@ -202,7 +202,7 @@ impl<'a> ShardClient<'a> {
                 (node, reply)
             });
         }
-        let (mut responses, mut failure) = (Replies::new(), ClusterError::Unreached);
+        let (mut responses, mut failure) = (Replies::new(), ClusterError::NoQuorum);
         while !is_quorum(&place.sets, |node| responses.contains_key(&node)) {
             let (node, reply) = calls.next().await.ok_or(failure)?;
             if let CallReply::Move(response) = reply {
@@ -210,7 +210,7 @@ impl<'a> ShardClient<'a> {
             } else if reply == CallReply::Full {
                 failure = ClusterError::Full;
             } else if matches!(reply, CallReply::Resharded { .. }) || coordinator.changed_place(place).is_some() {
-                return Err(ClusterError::Unreached);
+                return Err(ClusterError::NoQuorum);
             }
         }
         // Waits briefly for the other replicas too, because repairs would otherwise have to copy most rows to them.

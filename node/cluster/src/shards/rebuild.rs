@@ -33,9 +33,9 @@ pub async fn rebuild<'a>(
         fences = map.frozen::<NodeRules>(surviving, client.lowest_key(shard, &keys).await?.is_some());
     }
     let Some(fences) = fences else { return Ok(None) };
-    let (client, mut frozen, mut floor) = (client.with_fences(&fences), Vec::new(), Stamp::ZERO);
+    let (client, mut frozen, mut watermark) = (client.with_fences(&fences), Vec::new(), Stamp::ZERO);
     for fence in &fences {
-        floor = floor.max(client.fence(fence.shard).await?);
+        watermark = watermark.max(client.fence(fence.shard).await?);
         frozen.push(FrozenShard {
             fence: fence.clone(),
             lowest_unclaimed: client.lowest_key(fence.shard, &fence.unclaimed()).await?,
@@ -43,7 +43,7 @@ pub async fn rebuild<'a>(
         });
     }
     let context = RebuildContext {
-        floor,
+        watermark,
         forced: before_forces(coordinator),
         gate,
         now_ms: coordinator.env.clock.wall_us() / 1000,

@@ -189,12 +189,12 @@ impl ShardClient<'_> {
                 tracing::warn!(key = %key.escape_ascii(), "merging a row whose body no remaining replica has");
                 declaring_lost((key, head))
             }
-            None => return Err(ClusterError::Unreached),
+            None => return Err(ClusterError::NoQuorum),
         };
         let results = self.offer(moving, rows).await?;
         match results.iter().all(|result| result.is_copied) {
             true => Ok(()),
-            false => Err(ClusterError::Unreached),
+            false => Err(ClusterError::NoQuorum),
         }
     }
 
@@ -213,7 +213,7 @@ impl ShardClient<'_> {
                 pages.insert(node, page);
             }
         }
-        let page = transfer_page::<_, _, NodeRules>(&sets, &pages).ok_or(ClusterError::Unreached)?;
+        let page = transfer_page::<_, _, NodeRules>(&sets, &pages).ok_or(ClusterError::NoQuorum)?;
         Ok((page, pages))
     }
 
@@ -332,7 +332,7 @@ impl ShardClient<'_> {
         match coordinator.settle(place, &row, above, Contention::Expected).await {
             SettleOutcome::Settled(_) => Ok(()),
             SettleOutcome::Gated => Err(ClusterError::Gated),
-            SettleOutcome::Unreached => Err(ClusterError::Unreached),
+            SettleOutcome::NoQuorum => Err(ClusterError::NoQuorum),
         }
     }
 }

@@ -32,7 +32,7 @@ const EXTENSION: &str = "trace";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceSettings {
     /// The directory, which several nodes may share.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The limit on the total size of this node's files.
     pub max_bytes: u64,
     /// The percentage of rows that are traced. A row is traced by all nodes or by none.
@@ -98,10 +98,10 @@ pub struct PartWriter {
 
 impl PartWriter {
     pub fn open(recorder: Arc<Recorder>, settings: &TraceSettings) -> io::Result<Self> {
-        std::fs::create_dir_all(&settings.folder)?;
+        std::fs::create_dir_all(&settings.directory)?;
         let mut parts = PartWriter {
             recorder,
-            directory: settings.folder.clone(),
+            directory: settings.directory.clone(),
             max_bytes: settings.max_bytes,
             next_number: 0,
             part: 0,
@@ -135,7 +135,7 @@ impl PartWriter {
             // The file may end with a partial record, so the trace resumes in a new part.
             self.open = None;
             if !self.is_failing {
-                tracing::warn!(folder = %self.directory.display(), %error, "cannot write the trace; it will have a gap");
+                tracing::warn!(directory = %self.directory.display(), %error, "cannot write the trace; it will have a gap");
             }
             self.is_failing = true;
         }

@@ -44,7 +44,7 @@ pub enum ElectError {
     Unfit(CandidateError),
     /// Too few electors replied in time. The candidate was not proposed.
     #[error("too few nodes of the latest layout are reachable to elect the next one")]
-    Unreached,
+    NoQuorum,
     /// The candidate may have been elected, or may be elected later. The next election decides it.
     #[error("the outcome of the layout election is unknown: too few nodes responded")]
     Unknown,
@@ -97,7 +97,7 @@ pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<ElectionR
     let can_elect = |newest| has_majority_without(knowledge, newest, &forced.lost);
     if knowledge.newest().is_some_and(can_elect) {
         let elected = run_election(coordinator, knowledge, next).await;
-        if !matches!(elected, Err(ElectError::Unreached)) || can_trust_electors(knowledge, &forced.lost) {
+        if !matches!(elected, Err(ElectError::NoQuorum)) || can_trust_electors(knowledge, &forced.lost) {
             return elected;
         }
         check_force(coordinator, next, forced)?;
@@ -132,7 +132,7 @@ pub(super) async fn run_election(
     next: &Layout,
 ) -> Result<ElectionResult, ElectError> {
     let Some(newest) = knowledge.newest() else {
-        return Err(ElectError::Unreached);
+        return Err(ElectError::NoQuorum);
     };
     let mut candidacy = recorded::candidacy(coordinator.replica.recorder(), newest, next);
     if let Some(elected) = campaign(coordinator, &mut candidacy, newest, next).await? {
@@ -175,14 +175,14 @@ async fn campaign(
         coordinator
             .env
             .clock
-            .sleep(Duration::from_millis(coordinator.limits.patience_ms) * 2)
+            .sleep(Duration::from_millis(coordinator.limits.straggler_timeout_ms) * 2)
     };
     let mut straggler_timeout = straggler_timer();
     let mut calls: FuturesUnordered<Boxed<'_, ElectorReply>> = FuturesUnordered::new();
     let mut retries = Retries::new(coordinator.env.clock.monotonic());
     let mut stamp = coordinator.stamp(Stamp::ZERO);
     let mut step = candidacy.on(Input::Start(stamp));
-    let mut failure = ElectError::Unreached;
+    let mut failure = ElectError::NoQuorum;
     let outcome = loop {
         match step {
             Step::Done(outcome) => break outcome,
@@ -216,7 +216,7 @@ async fn campaign(
             },
             () = &mut straggler_timeout => {
                 straggler_timeout = straggler_timer();
-                candidacy.on(Input::Patience)
+                candidacy.on(Input::StragglerTimeout)
             }
             () = &mut deadline => candidacy.on(Input::Deadline),
         };
@@ -225,7 +225,7 @@ async fn campaign(
         ConditionalOutcome::Written(accepted) => Ok(live(accepted.content)),
         ConditionalOutcome::Refused(accepted) => Ok(accepted.and_then(|accepted| live(accepted.content))),
         ConditionalOutcome::Unknown => Err(ElectError::Unknown),
-        ConditionalOutcome::Unreached | ConditionalOutcome::Gated => Err(failure),
+        ConditionalOutcome::NoQuorum | ConditionalOutcome::Gated => Err(failure),
     }
 }
 

@@ -27,14 +27,14 @@ proptest! {
     #[test]
     fn stored_records_round_trip(
         row in any_value::<Cell<Row>>(),
-        floor in any_value::<Stamp>(),
+        watermark in any_value::<Stamp>(),
         reference in any_value::<BlockReference>(),
         mark in any_value::<Mark>(),
         scrub in any_value::<ScrubLog>(),
         cut in any::<usize>(),
     ) {
         assert_encoding_round_trip(&row, cut);
-        assert_encoding_round_trip(&floor, cut);
+        assert_encoding_round_trip(&watermark, cut);
         assert_encoding_round_trip(&reference, cut);
         assert_encoding_round_trip(&mark, cut);
         assert_encoding_round_trip(&scrub, cut);

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use trellis_cluster::first_layout::{FirstLayoutState, first_layout_state};
-use trellis_cluster::folder::{FolderError, NodeFolder};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError};
 use trellis_env::Env;
 use trellis_storage::{Change, DiskRows, Rows, RowsConfig};
 
 /// A node that has an initial layout, one row with this key, and this content in its peers file.
-fn initialised_node(key: &'static [u8], peers: &str) -> (tempfile::TempDir, NodeFolder) {
+fn initialised_node(key: &'static [u8], peers: &str) -> (tempfile::TempDir, NodeDirectory) {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let data_dir = NodeFolder::open_or_create(temp_dir.path(), &env).unwrap();
+    let data_dir = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     data_dir.record_first_layout(&[1; 32]).unwrap();
-    let (rows, _) = DiskRows::open(&data_dir.folder, RowsConfig::default(), env.random.clone()).unwrap();
+    let (rows, _) = DiskRows::open(&data_dir.directory, RowsConfig::default(), env.random.clone()).unwrap();
     rows.apply(vec![(Bytes::from_static(key), Change::Put("value".into()))])
         .unwrap();
     rows.close().unwrap();
@@ -33,7 +33,7 @@ async fn first_layout_can_be_corrected_until_data_or_peers_depend_on_it() {
     );
     assert!(matches!(
         data_dir.record_first_layout(&[2; 32]),
-        Err(FolderError::OtherLayout { .. })
+        Err(NodeDirectoryError::OtherLayout { .. })
     ));
     data_dir
         .correct_first_layout(&[2; 32], &env, RowsConfig::default())
@@ -42,7 +42,7 @@ async fn first_layout_can_be_corrected_until_data_or_peers_depend_on_it() {
         first_layout_state(temp_dir.path(), &[2; 32]).unwrap(),
         FirstLayoutState::Same
     );
-    let (rows, opened) = DiskRows::open(&data_dir.folder, RowsConfig::default(), env.random.clone()).unwrap();
+    let (rows, opened) = DiskRows::open(&data_dir.directory, RowsConfig::default(), env.random.clone()).unwrap();
     assert_eq!(rows.scan(b"l", b"m", 9).unwrap().value, [], "the old layout is removed");
     assert!(opened.commit_counter > 1, "the commit counter is not reset");
 
@@ -54,6 +54,6 @@ async fn first_layout_can_be_corrected_until_data_or_peers_depend_on_it() {
     ] {
         let (temp_dir, _data_dir) = initialised_node(key, peers);
         let result = first_layout_state(temp_dir.path(), &[2; 32]);
-        assert!(matches!(result, Err(FolderError::OtherLayout { .. })), "{case}");
+        assert!(matches!(result, Err(NodeDirectoryError::OtherLayout { .. })), "{case}");
     }
 }

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_cluster::folder::{
-    FOLDER_MODE, FolderError, IDENTITY_FILE, LOG_FOLDER, NodeFolder, NodeName, NotANodeName, ROWS_FOLDER, check_rows,
-    read_name,
+    DIRECTORY_MODE, IDENTITY_FILE, LOG_DIRECTORY, NodeDirectory, NodeDirectoryError, NodeName, NotANodeName,
+    ROWS_DIRECTORY, check_rows, read_name,
 };
 use trellis_env::Env;
 use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, LOST_AND_FOUND};
@@ -26,26 +26,32 @@ proptest! {
 async fn data_directory_keeps_its_identity() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
     let path = temp_dir.path().join("data");
-    assert!(matches!(NodeFolder::open(&path), Err(FolderError::NotInitialised(_))));
+    assert!(matches!(
+        NodeDirectory::open(&path),
+        Err(NodeDirectoryError::NotInitialised(_))
+    ));
     assert!(!path.exists(), "a failed open creates no directory");
-    let name = NodeFolder::open_or_create(&path, &env).unwrap().name();
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, FOLDER_MODE);
+    let name = NodeDirectory::open_or_create(&path, &env).unwrap().name();
+    assert_eq!(
+        fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+        DIRECTORY_MODE
+    );
     assert_eq!(read_name(&path).unwrap(), name);
-    assert_eq!(NodeFolder::open(&path).unwrap().name(), name);
+    assert_eq!(NodeDirectory::open(&path).unwrap().name(), name);
     assert_eq!("ab-cd".parse::<NodeName>(), Err(NotANodeName));
 }
 
 #[tokio::test]
 async fn rows_without_a_node_key_are_rejected() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    drop(NodeFolder::open_or_create(temp_dir.path(), &env).unwrap());
-    fs::create_dir(temp_dir.path().join(ROWS_FOLDER)).unwrap();
+    drop(NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap());
+    fs::create_dir(temp_dir.path().join(ROWS_DIRECTORY)).unwrap();
     fs::remove_file(temp_dir.path().join(IDENTITY_FILE)).unwrap();
-    let opened = NodeFolder::open_or_create(temp_dir.path(), &env);
-    assert!(matches!(opened, Err(FolderError::Incomplete(_))));
+    let opened = NodeDirectory::open_or_create(temp_dir.path(), &env);
+    assert!(matches!(opened, Err(NodeDirectoryError::Incomplete(_))));
     assert!(matches!(
-        NodeFolder::open(temp_dir.path()),
-        Err(FolderError::Incomplete(_))
+        NodeDirectory::open(temp_dir.path()),
+        Err(NodeDirectoryError::Incomplete(_))
     ));
 }
 
@@ -57,12 +63,12 @@ async fn node_is_created_only_in_an_unused_directory() {
         fs::create_dir_all(directory).unwrap();
     }
     fs::create_dir(mounted.join("@eaDir")).unwrap();
-    let name = NodeFolder::open_or_create(&mounted, &env).unwrap().name();
+    let name = NodeDirectory::open_or_create(&mounted, &env).unwrap().name();
     fs::write(mounted.join("notes"), "").unwrap();
-    assert_eq!(NodeFolder::open_or_create(&mounted, &env).unwrap().name(), name);
+    assert_eq!(NodeDirectory::open_or_create(&mounted, &env).unwrap().name(), name);
 
     fs::write(wrong.join("notes"), "").unwrap();
-    for result in [NodeFolder::open_or_create(&wrong, &env), NodeFolder::open(&wrong)] {
+    for result in [NodeDirectory::open_or_create(&wrong, &env), NodeDirectory::open(&wrong)] {
         let message = result.unwrap_err().to_string();
         assert!(
             message.contains("such as notes") && message.contains("a directory that is empty"),
@@ -75,29 +81,35 @@ async fn node_is_created_only_in_an_unused_directory() {
 #[tokio::test]
 async fn interrupted_initialisation_is_completed() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    drop(NodeFolder::open_or_create(temp_dir.path(), &env).unwrap());
+    drop(NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap());
     fs::rename(temp_dir.path().join(IDENTITY_FILE), temp_dir.path().join("node.new")).unwrap();
     for leftover in ["format.new", "disk-id.new"] {
         fs::write(temp_dir.path().join(leftover), "").unwrap();
     }
     assert!(matches!(
-        NodeFolder::open(temp_dir.path()),
-        Err(FolderError::NotInitialised(_))
+        NodeDirectory::open(temp_dir.path()),
+        Err(NodeDirectoryError::NotInitialised(_))
     ));
-    NodeFolder::open_or_create(temp_dir.path(), &env).unwrap();
-    NodeFolder::open(temp_dir.path()).unwrap();
+    NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
+    NodeDirectory::open(temp_dir.path()).unwrap();
 }
 
 #[tokio::test]
 async fn lost_row_store_is_distinguished_from_a_new_one() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let directory = NodeFolder::open_or_create(temp_dir.path(), &env).unwrap();
+    let directory = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
-    assert!(matches!(check_rows(temp_dir.path()), Err(FolderError::RowsGone { .. })));
-    fs::create_dir_all(directory.rows().join(LOG_FOLDER).join("@eaDir")).unwrap();
-    assert!(matches!(check_rows(temp_dir.path()), Err(FolderError::RowsGone { .. })));
-    fs::write(directory.rows().join(LOG_FOLDER).join("00000001.log"), "rows").unwrap();
+    assert!(matches!(
+        check_rows(temp_dir.path()),
+        Err(NodeDirectoryError::RowsGone { .. })
+    ));
+    fs::create_dir_all(directory.rows().join(LOG_DIRECTORY).join("@eaDir")).unwrap();
+    assert!(matches!(
+        check_rows(temp_dir.path()),
+        Err(NodeDirectoryError::RowsGone { .. })
+    ));
+    fs::write(directory.rows().join(LOG_DIRECTORY).join("00000001.log"), "rows").unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
 }
@@ -105,9 +117,9 @@ async fn lost_row_store_is_distinguished_from_a_new_one() {
 #[tokio::test]
 async fn different_first_layout_is_rejected() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let directory = NodeFolder::open_or_create(temp_dir.path(), &env).unwrap();
+    let directory = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     directory.record_first_layout(&[1; 32]).unwrap();
     directory.record_first_layout(&[1; 32]).unwrap();
     let result = directory.record_first_layout(&[2; 32]);
-    assert!(matches!(result, Err(FolderError::OtherLayout { .. })));
+    assert!(matches!(result, Err(NodeDirectoryError::OtherLayout { .. })));
 }

@@ -35,7 +35,7 @@ fn in_sync() -> ReplicaReport {
     ReplicaReport {
         layout: LayoutVersion(1),
         partitions: 2,
-        whole_until_us: 77,
+        complete_until_us: 77,
         held: BTreeMap::from([(Partition(0), size)]),
         ..ReplicaReport::default()
     }

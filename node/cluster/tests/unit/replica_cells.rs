@@ -67,14 +67,14 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
             disk.crash();
             let rows = open();
             let cells = Cells::new(rows.clone(), Periods::of_age(0));
-            let floor = cells.floor(epoch(3)).unwrap().value.unwrap_or_default();
-            assert_eq!(floor.time, purged as u64);
+            let watermark = cells.watermark(epoch(3)).unwrap().value.unwrap_or_default();
+            assert_eq!(watermark.time, purged as u64);
             for (number, key) in keys.iter().enumerate() {
                 let cell = cells.load(epoch(3), key, Fetch::Full).unwrap().value;
                 assert_eq!(cell.accepted.is_none(), number < purged, "{purged}");
             }
             assert_eq!(
-                cells.floor(epoch(4)).unwrap().value,
+                cells.watermark(epoch(4)).unwrap().value,
                 None,
                 "a new epoch has no purge watermark"
             );

@@ -168,7 +168,7 @@ proptest! {
         Simulation::run(1, |simulation| async move {
             let (replica, mut all_rows) = (start(&simulation), KeyRows::default());
             for (time, (kind, number, is_single_row)) in (VERSIONS + 1..).zip(script) {
-                let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Head));
+                let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Metadata));
                 compare(&replica, &mut all_rows, read).await;
                 let (row, request) = request_of_kind(kind, version(number), Stamp::new(time, 2));
                 // A repair addresses a single row. The gate rejects an unversioned client's write.
@@ -196,7 +196,7 @@ fn disk_reads(loads: &[Load]) -> Vec<&'static str> {
         Load::Fence(..) => Some("fence"),
         Load::Gate(..) => Some("gate"),
         Load::Row(..) => Some("row"),
-        Load::Floor(_) => Some("floor"),
+        Load::Watermark(_) => Some("floor"),
         Load::Mark(_) => Some("mark"),
         Load::NewestVersion(..) | Load::Window(..) | Load::Ceiling(..) => Some("scan"),
         Load::Openness(_) | Load::SoleReplica(_) | Load::Clock(_) | Load::LedgerTime(_) | Load::Ledger(_) => None,

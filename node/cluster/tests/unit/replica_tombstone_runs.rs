@@ -26,7 +26,7 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
         let (random_below, lock) = (|below| env.random_u64() % below, || cells.lock(epoch.partition));
         let key = |number: u64| format!("{number:05}").into_bytes();
         let write = |number, content| {
-            let before = cells.load(epoch, &key(number), Fetch::Head).unwrap().value;
+            let before = cells.load(epoch, &key(number), Fetch::Metadata).unwrap().value;
             let (ballot, op, base) = (Stamp::new(random_below(1 << 40), 1), OpId::default(), None);
             let accepted = Some(Accepted {
                 ballot,

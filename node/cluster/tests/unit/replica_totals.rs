@@ -66,7 +66,7 @@ impl Fixture {
     }
 
     fn cell(&self, key: &[u8]) -> Cell<Row> {
-        self.cells.load(EPOCH, key, Fetch::Head).unwrap().value
+        self.cells.load(EPOCH, key, Fetch::Metadata).unwrap().value
     }
 
     fn value(&self) -> Accepted<Row> {

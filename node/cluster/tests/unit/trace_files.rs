@@ -12,7 +12,7 @@ use trellis_spec::trace::Record;
 
 fn settings(directory: &Path, max_bytes: u64) -> TraceSettings {
     TraceSettings {
-        folder: directory.to_owned(),
+        directory: directory.to_owned(),
         max_bytes,
         percent: 100,
     }

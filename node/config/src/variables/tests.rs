@@ -79,15 +79,15 @@ fn variables_override_the_file() {
         ],
     )
     .unwrap();
-    assert_eq!(config.data_folder, std::env::current_dir().unwrap().join("relative"));
+    assert_eq!(config.data_dir, std::env::current_dir().unwrap().join("relative"));
     assert_eq!((config.s3.region.as_str(), config.s3.listen.port()), ("123", 3900));
     assert_eq!(config.s3.trusted_proxies.len(), 2);
     assert_eq!(config.admin.listen, Some(AdminListen::Off));
     assert_eq!(config.k2v.listen.unwrap().port(), 7);
-    assert_eq!(config.limits.patience_ms, 1000);
+    assert_eq!(config.limits.straggler_timeout_ms, 1000);
     assert!(config.encryption.customer_keys_over_http);
     let disks: Vec<(PathBuf, u64)> = config
-        .block_folder
+        .block_dirs
         .iter()
         .map(|disk| (disk.path.clone(), disk.capacity.0))
         .collect();
@@ -189,7 +189,7 @@ fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
     ];
     let config = parse(Some(&file), &pairs).unwrap();
     assert_eq!(
-        (config.limits.scrub_pause_s, config.limits.collect_grace_ms),
+        (config.limits.scrub_interval_s, config.limits.gc_grace_ms),
         (1_209_600, 5_400_000)
     );
     assert_eq!(
@@ -197,7 +197,7 @@ fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
         (1_000_000, 1_000_000)
     );
     assert_eq!(
-        (config.limits.upload_slowest_kib_s, config.s3.region.as_str()),
+        (config.limits.upload_min_rate_kib_s, config.s3.region.as_str()),
         (1024, "1h")
     );
     let error = parse(Some(&file.replace("2w", "1M")), &[]).unwrap_err();

@@ -258,7 +258,7 @@ impl Identity {
                 return Ok(());
             }
             let json = serde_json::to_vec(fetch).expect("all of its keys are strings");
-            let (expected, text) = (entry.map(|entry| entry.made_by), Some(json[..].into()));
+            let (expected, text) = (entry.map(|entry| entry.written_by), Some(json[..].into()));
             // If the condition fails, another node has just stored its own fetch.
             self.store()
                 .change_entry(ENTRY_KIND, name, expected, text)

@@ -191,9 +191,9 @@ impl Identity {
         let store = self.store();
         if let Some(keys) = store.entry(cache::ENTRY_KIND, name).await? {
             // If a node stores keys concurrently, they remain unused, because they name the provider's ID.
-            (store.change_entry(cache::ENTRY_KIND, name, Some(keys.made_by), None)).await?;
+            (store.change_entry(cache::ENTRY_KIND, name, Some(keys.written_by), None)).await?;
         }
-        let result = store.change_entry(ENTRY_KIND, name, Some(entry.made_by), None).await;
+        let result = store.change_entry(ENTRY_KIND, name, Some(entry.written_by), None).await;
         self.0.providers.invalidate();
         store.evict_provider(name);
         result?.then_some(()).ok_or_else(|| concurrent_change(name))
@@ -280,7 +280,7 @@ impl Identity {
         provider.settings = request.settings;
         provider.revision += 1;
         let json = serde_json::to_vec(&provider).expect("all of its keys are strings");
-        let (expected, text) = (previous.map(|entry| entry.made_by), Some(json[..].into()));
+        let (expected, text) = (previous.map(|entry| entry.written_by), Some(json[..].into()));
         let result = self
             .store()
             .change_entry(ENTRY_KIND, &provider.name, expected, text)

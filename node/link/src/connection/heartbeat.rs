@@ -116,7 +116,7 @@ impl Connection {
     }
 
     fn beat(&self) -> Duration {
-        Duration::from_millis(self.timing.beat_interval_ms)
+        Duration::from_millis(self.timing.heartbeat_interval_ms)
     }
 }
 

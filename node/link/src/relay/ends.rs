@@ -114,7 +114,7 @@ async fn probe_other_relay(shared: Arc<Shared>, peer: PeerId, relay: PeerId) {
     if let Some(calling) = peer.calling(Lane::Control) {
         calling.connection.ping();
     }
-    let limit = Duration::from_millis(shared.timing.peer_silence_ms / 2);
+    let limit = Duration::from_millis(shared.timing.peer_timeout_ms / 2);
     shared.env.clock.sleep(limit).await;
     for lane in [Lane::Control, Lane::Bulk] {
         // An idle bulk connection is always silent, so it is closed only with the control connection.

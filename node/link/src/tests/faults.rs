@@ -72,8 +72,8 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
     with_timeout(async {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
         node1.timing = Timing {
-            peer_silence_ms: 200,
-            beat_interval_ms: 20,
+            peer_timeout_ms: 200,
+            heartbeat_interval_ms: 20,
             handshake_timeout_ms: 200,
             ..node1.timing
         };
@@ -109,8 +109,8 @@ async fn slow_reply_does_not_trigger_the_peer_timeout() {
     with_timeout(async {
         let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
         let timing = Timing {
-            peer_silence_ms: 400,
-            beat_interval_ms: 20,
+            peer_timeout_ms: 400,
+            heartbeat_interval_ms: 20,
             ..node1.timing
         };
         (node1.timing, node2.timing) = (timing, timing);
@@ -132,7 +132,7 @@ async fn slow_reply_does_not_trigger_the_peer_timeout() {
 async fn round_trip_time_is_measured() {
     with_timeout(async {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
-        node1.timing.beat_interval_ms = 1;
+        node1.timing.heartbeat_interval_ms = 1;
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&first).await;
@@ -154,8 +154,8 @@ async fn call_on_an_idle_connection_of_a_large_cluster_detects_a_silent_peer() {
     with_timeout(async {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
         node1.timing = Timing {
-            peer_silence_ms: 400,
-            beat_interval_ms: 20,
+            peer_timeout_ms: 400,
+            heartbeat_interval_ms: 20,
             ..node1.timing
         };
         let proxy = Proxy::in_front_of(&node2.address).await;

@@ -89,8 +89,8 @@ async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_af
     with_timeout(async {
         let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
         let timing = Timing {
-            peer_silence_ms: 1_000,
-            beat_interval_ms: 50,
+            peer_timeout_ms: 1_000,
+            heartbeat_interval_ms: 50,
             ..node1.timing
         };
         (node1.timing, node2.timing) = (timing, timing);

@@ -147,11 +147,11 @@ pub enum BlocksError {
     },
     /// The free space is below the reserve. Nothing was stored; reads continue.
     #[error(
-        "the disk that holds {folder} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
+        "the disk that holds {directory} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
     )]
     Full {
         /// The block directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The size of the reserve.
         min_free_bytes: u64,
     },
@@ -165,10 +165,10 @@ pub enum BlocksError {
     },
     /// A disk is offline, so the block was not stored, or may still be on that disk. This lasts until the disk returns
     /// or is declared lost.
-    #[error("the block directory {folder} is out of use; mount its disk, and see `trellis status`")]
-    Away {
+    #[error("the block directory {directory} is out of use; mount its disk, and see `trellis status`")]
+    Offline {
         /// The block directory on that disk.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// The operating system failed to read. Nothing was changed.
     #[error("cannot read a block: {reason}")]
@@ -191,7 +191,7 @@ impl BlocksError {
     pub fn fault(&self) -> Option<StorageFault> {
         match self {
             BlocksError::Closed { fault, .. } | BlocksError::Unreadable { fault, .. } => Some(*fault),
-            BlocksError::Away { .. } => Some(StorageFault::DiskMissing),
+            BlocksError::Offline { .. } => Some(StorageFault::DiskMissing),
             BlocksError::Mismatch { .. }
             | BlocksError::Damaged { .. }
             | BlocksError::TooLarge { .. }
@@ -304,7 +304,7 @@ pub trait Blocks: Send + Sync {
         Box::pin(std::future::ready(self.check_open().is_ok()))
     }
     /// Whether a disk that may hold blocks is offline.
-    fn is_disk_away(&self) -> bool {
+    fn is_disk_offline(&self) -> bool {
         false
     }
     /// Whether there are several disks, so that a block may not be on its preferred one.

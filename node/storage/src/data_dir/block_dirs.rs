@@ -14,7 +14,7 @@ use trellis_env::size::SizeTooSmall;
 
 /// Why the block directories cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub enum BlockFolderError {
+pub enum BlockDirectoryError {
     /// A recorded directory has no marker, probably because its disk is not mounted.
     #[error(
         "{path} should contain blocks of this node (directory {id}), but the marker {MARKER_FILE} is missing, most \
@@ -27,7 +27,7 @@ pub enum BlockFolderError {
         /// The directory's last known path.
         path: PathBuf,
         /// The directory's ID.
-        id: FolderId,
+        id: DirectoryId,
         /// The data directory.
         data: PathBuf,
     },
@@ -43,7 +43,7 @@ pub enum BlockFolderError {
         /// The directory's last known path.
         path: PathBuf,
         /// The directory's ID.
-        id: FolderId,
+        id: DirectoryId,
         /// The data directory.
         data: PathBuf,
     },
@@ -137,26 +137,26 @@ pub(crate) const MARKER_FILE: &str = "block-folder.json";
 /// The random ID of a block directory, generated when it is first used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct FolderId(pub [u8; 16]);
+pub struct DirectoryId(pub [u8; 16]);
 
-impl fmt::Display for FolderId {
+impl fmt::Display for DirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex(&self.0))
     }
 }
 
-impl From<FolderId> for String {
-    fn from(id: FolderId) -> String {
+impl From<DirectoryId> for String {
+    fn from(id: DirectoryId) -> String {
         id.to_string()
     }
 }
 
-impl TryFrom<String> for FolderId {
+impl TryFrom<String> for DirectoryId {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         unhex(&text)
-            .map(FolderId)
+            .map(DirectoryId)
             .ok_or("an ID must have 32 hexadecimal digits")
     }
 }

@@ -12,12 +12,12 @@ use trellis_env::advice::advice;
 use trellis_env::ownership::{create_dirs, inherit_owner};
 
 use crate::files::{Files, RealFiles, force_dir_sync, read_file, replace_file};
-use block_dirs::BlockFolderError;
+use block_dirs::BlockDirectoryError;
 
 /// The newest format of the data directory; see `docs/development/format-changes.md`. A directory is upgraded only when
 /// the first row needs the format ([`Rows::enter_format`](crate::Rows::enter_format)), so older versions can use it
 /// until then.
-pub const FOLDER_FORMAT: u32 = 14;
+pub const DATA_FORMAT: u32 = 14;
 /// The oldest supported format, which new directories start with.
 pub const FIRST_FORMAT: u32 = 3;
 
@@ -31,18 +31,18 @@ const FORMAT_PREFIX: &str = "trellis data folder, format ";
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process has locked the directory.
-    #[error("{folder} is in use by another process; stop that process, or choose another data directory")]
+    #[error("{directory} is in use by another process; stop that process, or choose another data directory")]
     Locked {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// A newer version wrote the directory.
     #[error(
-        "{folder} has format {found}, but this version supports formats up to {known}; run a newer version of Trellis"
+        "{directory} has format {found}, but this version supports formats up to {known}; run a newer version of Trellis"
     )]
     Newer {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory's format.
         found: u32,
         /// The newest supported format.
@@ -50,12 +50,12 @@ pub enum OpenError {
     },
     /// The directory has a format from before the first release.
     #[error(
-        "{folder} has format {found}, but this version supports only format {known}; run the version that wrote it, \
+        "{directory} has format {found}, but this version supports only format {known}; run the version that wrote it, \
          and copy its buckets into a new cluster with an S3 client"
     )]
     Older {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory's format.
         found: u32,
         /// The oldest supported format.
@@ -63,24 +63,24 @@ pub enum OpenError {
     },
     /// Data is missing or corrupt. Serving from the directory could undo acknowledged writes or promises.
     #[error(
-        "{folder} is damaged: {what}. The node does not start, because it could undo acknowledged writes. In a cluster, keep \
+        "{directory} is damaged: {what}. The node does not start, because it could undo acknowledged writes. In a cluster, keep \
          this directory and replace the node: run `trellis invite` on a healthy node, then `trellis join LINE --replace NODE` \
          with an empty data directory. On a single node, run `trellis salvage` to see what is lost and to recover the rest"
     )]
     Damaged {
         /// The directory that holds the damaged files.
-        folder: PathBuf,
+        directory: PathBuf,
         /// A description of the damage and its location.
         what: String,
     },
     /// A block directory is missing, misconfigured or belongs to another node.
     #[error(transparent)]
-    BlockFolder(#[from] BlockFolderError),
+    BlockDirectory(#[from] BlockDirectoryError),
     /// The operating system returned an error.
-    #[error("cannot open {folder}: {error}{}", advice(error))]
+    #[error("cannot open {directory}: {error}{}", advice(error))]
     Io {
         /// The affected directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The underlying error.
         error: io::Error,
     },
@@ -90,19 +90,19 @@ impl OpenError {
     /// Returns a function that converts an I/O error in `dir`.
     pub fn io(dir: &Path) -> impl FnOnce(io::Error) -> Self {
         let dir = dir.to_owned();
-        move |error| Self::Io { folder: dir, error }
+        move |error| Self::Io { directory: dir, error }
     }
 }
 
 /// A data directory that this process has locked. Dropping it releases the lock.
 #[derive(Debug)]
-pub struct DataFolder {
+pub struct DataDirectory {
     path: PathBuf,
     /// The lock lives as long as the file is open; the operating system releases it even after `kill -9`.
     _lock: File,
 }
 
-impl DataFolder {
+impl DataDirectory {
     /// Creates the directory if necessary, locks it and checks its format.
     pub fn open(path: &Path) -> Result<Self, OpenError> {
         create_durably(path).map_err(OpenError::io(path))?;
@@ -135,9 +135,11 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     inherit_owner(&file, || stat(dir));
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(OpenError::Locked { folder: dir.to_owned() }),
+        Err(TryLockError::WouldBlock) => Err(OpenError::Locked {
+            directory: dir.to_owned(),
+        }),
         Err(TryLockError::Error(error)) => Err(OpenError::Io {
-            folder: dir.to_owned(),
+            directory: dir.to_owned(),
             error,
         }),
     }
@@ -157,19 +159,19 @@ pub fn check_format(dir: &Path) -> Result<bool, OpenError> {
         return Ok(false);
     };
     match parse_format(&text) {
-        Some(FIRST_FORMAT..=FOLDER_FORMAT) => Ok(true),
+        Some(FIRST_FORMAT..=DATA_FORMAT) => Ok(true),
         Some(format) if format < FIRST_FORMAT => Err(OpenError::Older {
-            folder: dir.to_owned(),
+            directory: dir.to_owned(),
             found: format,
             known: FIRST_FORMAT,
         }),
         Some(format) => Err(OpenError::Newer {
-            folder: dir.to_owned(),
+            directory: dir.to_owned(),
             found: format,
-            known: FOLDER_FORMAT,
+            known: DATA_FORMAT,
         }),
         None => Err(OpenError::Damaged {
-            folder: dir.to_owned(),
+            directory: dir.to_owned(),
             what: format!(
                 "the file `{FORMAT_FILE}` does not specify a format; restore it from a backup or from another node"
             ),
@@ -234,12 +236,12 @@ mod tests {
     fn locked_directory_cannot_be_opened_until_released() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("data");
-        let first = DataFolder::open(&path).unwrap();
-        let rejection = DataFolder::open(&path).unwrap_err();
+        let first = DataDirectory::open(&path).unwrap();
+        let rejection = DataDirectory::open(&path).unwrap_err();
         assert!(matches!(rejection, OpenError::Locked { .. }));
         assert!(rejection.to_string().contains(path.to_str().unwrap()));
         drop(first);
-        DataFolder::open(&path).unwrap();
+        DataDirectory::open(&path).unwrap();
     }
 
     #[test]
@@ -248,17 +250,17 @@ mod tests {
         let open_with_format = |format: u32| {
             let text = format_text(format);
             fs::write(home.path().join(FORMAT_FILE), &text).unwrap();
-            let opened = DataFolder::open(home.path());
+            let opened = DataDirectory::open(home.path());
             assert_eq!(fs::read_to_string(home.path().join(FORMAT_FILE)).unwrap(), text);
             opened
         };
-        let Err(OpenError::Newer { found, known, .. }) = open_with_format(FOLDER_FORMAT + 1) else {
+        let Err(OpenError::Newer { found, known, .. }) = open_with_format(DATA_FORMAT + 1) else {
             panic!("a newer format was not rejected");
         };
-        assert_eq!((found, known), (FOLDER_FORMAT + 1, FOLDER_FORMAT));
+        assert_eq!((found, known), (DATA_FORMAT + 1, DATA_FORMAT));
         let older = open_with_format(FIRST_FORMAT - 1);
         assert!(matches!(older, Err(OpenError::Older { found: 2, known: 3, .. })));
-        for format in FIRST_FORMAT..=FOLDER_FORMAT {
+        for format in FIRST_FORMAT..=DATA_FORMAT {
             assert!(open_with_format(format).is_ok());
         }
     }
@@ -267,6 +269,9 @@ mod tests {
     fn empty_format_file_is_reported_as_damage() {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join(FORMAT_FILE), "").unwrap();
-        assert!(matches!(DataFolder::open(home.path()), Err(OpenError::Damaged { .. })));
+        assert!(matches!(
+            DataDirectory::open(home.path()),
+            Err(OpenError::Damaged { .. })
+        ));
     }
 }

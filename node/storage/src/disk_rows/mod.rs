@@ -16,7 +16,7 @@ use trellis_locks::Mutex;
 use trellis_env::{Boxed, Random, blocking};
 
 use crate::cold;
-use crate::data_dir::{DataFolder, OpenError};
+use crate::data_dir::{DataDirectory, OpenError};
 use crate::disks::pool::Pool;
 use crate::engine::{Conversion, Engine, OpenReport, RowsConfig, Step};
 use crate::fault::StorageFault;
@@ -46,7 +46,7 @@ pub struct DiskRows {
 impl DiskRows {
     /// Opens the store, and recovers from a crash or power failure if necessary. Fails if the store is damaged.
     pub fn open(
-        dir: &DataFolder,
+        dir: &DataDirectory,
         config: RowsConfig,
         random: Arc<dyn Random>,
     ) -> Result<(Self, OpenReport), OpenError> {
@@ -184,7 +184,7 @@ impl Drop for DiskRows {
 }
 
 impl Rows for DiskRows {
-    fn taking(&self) -> WriteAdmission {
+    fn write_admission(&self) -> WriteAdmission {
         self.engine.admission()
     }
 

@@ -16,11 +16,11 @@ use trellis_env::{Boxed, Random};
 use super::disk::Disk;
 use super::pool::Pool;
 use super::walk::BlockWalk;
-use super::{BlockDirectoryInfo, BlockFolderConfig, Disks};
+use super::{BlockDirectoryConfig, BlockDirectoryInfo, Disks};
 use crate::blocks::hashing::BlockHasher;
 use crate::blocks::packing::BlocksConfig;
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, PresentBlocks, Urgency};
-use crate::data_dir::{DataFolder, OpenError};
+use crate::data_dir::{DataDirectory, OpenError};
 use crate::write_progress::WriteProgress;
 
 /// The maximum number of reading threads per disk. Reads have a separate pool, so they never queue behind syncs.
@@ -40,7 +40,7 @@ pub struct BlockSetup {
     /// The node's disk ID, which is written to the marker file that identifies each block directory.
     pub node: [u8; 16],
     /// The block directories. If this is empty, blocks are stored in the data directory.
-    pub folders: Vec<BlockFolderConfig>,
+    pub directories: Vec<BlockDirectoryConfig>,
     /// New blocks are rejected on a file system with less free space than this.
     pub min_free_bytes: u64,
     /// The encoding of block files.
@@ -57,7 +57,7 @@ pub struct BlockFiles {
 
 impl BlockFiles {
     /// Opens the block directories, initialises new ones, and removes partial files left by a crash.
-    pub fn open(dir: &DataFolder, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
+    pub fn open(dir: &DataDirectory, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
         let disks = Arc::new(Disks::open(dir.path(), setup, random)?);
         let pool = |name, threads| Pool::new(name, threads * disks.count()).map_err(OpenError::io(dir.path()));
         Ok(Self {
@@ -240,7 +240,7 @@ impl Blocks for BlockFiles {
         Box::pin(async move { accepts.await.unwrap_or(false) })
     }
 
-    fn is_disk_away(&self) -> bool {
+    fn is_disk_offline(&self) -> bool {
         self.disks.is_any_offline()
     }
 

@@ -24,7 +24,7 @@ use trellis_env::size::Capacity;
 use super::rooted::RootedFiles;
 use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::{BlocksConfig, Packing};
-use crate::data_dir::block_dirs::{BlockFolderError, FolderId, MARKER_FILE};
+use crate::data_dir::block_dirs::{BlockDirectoryError, DirectoryId, MARKER_FILE};
 use crate::files::{Files, RealFiles, parent, read_file, replace_file};
 
 /// The temporary file from which [`replace_file`] creates the marker.
@@ -55,7 +55,7 @@ pub fn is_system_dir(name: &str) -> bool {
 /// A configured block directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct BlockFolderConfig {
+pub struct BlockDirectoryConfig {
     /// The path of the directory.
     pub path: PathBuf,
     /// The directory's share of the node's blocks is proportional to this. At zero, its blocks are moved to the others.
@@ -65,22 +65,24 @@ pub struct BlockFolderConfig {
 /// The file that identifies a block directory and its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    node: FolderId,
-    pub folder: FolderId,
+    node: DirectoryId,
+    #[serde(rename = "folder")]
+    pub directory: DirectoryId,
 }
 
 /// The list of a node's block directories, stored in its data directory.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The directories that hold the node's blocks, with their last known paths.
-    folders: BTreeMap<FolderId, PathBuf>,
+    #[serde(rename = "folders")]
+    directories: BTreeMap<DirectoryId, PathBuf>,
     /// The directories that were declared lost. They are never accepted again, because their blocks may since have been
     /// deleted.
     #[serde(rename = "given_up")]
-    declared_lost: BTreeSet<FolderId>,
+    declared_lost: BTreeSet<DirectoryId>,
     /// The default block directory, if it is in use and on the same mount as the data directory.
     #[serde(default, rename = "beside_rows")]
-    in_data_dir: Option<FolderId>,
+    in_data_dir: Option<DirectoryId>,
 }
 
 /// A block directory that has been verified as belonging to this node.
@@ -103,7 +105,7 @@ pub enum Location {
 }
 
 /// Runs the checks of [`claim`] without changing anything.
-pub fn check(data: &Path, node: [u8; 16], configured: &[BlockFolderConfig]) -> Result<(), BlockFolderError> {
+pub fn check(data: &Path, node: [u8; 16], configured: &[BlockDirectoryConfig]) -> Result<(), BlockDirectoryError> {
     let record = read::<Record>(&RealFiles, &data.join(RECORD_FILE))?;
     inspect_all(data, node, configured, record.as_ref()).map(|_| ())
 }
@@ -112,9 +114,9 @@ pub fn check(data: &Path, node: [u8; 16], configured: &[BlockFolderConfig]) -> R
 pub fn claim(
     data: &Path,
     node: [u8; 16],
-    configured: &[BlockFolderConfig],
+    configured: &[BlockDirectoryConfig],
     random: &dyn Random,
-) -> Result<Vec<ClaimedDir>, BlockFolderError> {
+) -> Result<Vec<ClaimedDir>, BlockDirectoryError> {
     let mut record = read::<Record>(&RealFiles, &data.join(RECORD_FILE))?;
     let inspected = inspect_all(data, node, configured, record.as_ref())?;
     for emptied in inspected.iter().filter(|inspected| inspected.was_emptied) {
@@ -126,15 +128,17 @@ pub fn claim(
     };
     let claims: Vec<ClaimedDir> = inspected
         .into_iter()
-        .map(|inspected| inspected.into_claimed(FolderId(node), location.clone(), random))
+        .map(|inspected| inspected.into_claimed(DirectoryId(node), location.clone(), random))
         .collect();
     let record = record.get_or_insert_default();
     record.in_data_dir = None;
     for claimed in &claims {
         ensure_marker(claimed)?;
-        record.folders.insert(claimed.marker.folder, claimed.path.clone());
+        record
+            .directories
+            .insert(claimed.marker.directory, claimed.path.clone());
         if claimed.location != Location::Disk {
-            record.in_data_dir = Some(claimed.marker.folder);
+            record.in_data_dir = Some(claimed.marker.directory);
         }
     }
     write(&RealFiles, &data.join(RECORD_FILE), record)?;
@@ -155,33 +159,37 @@ pub fn declare_block_directory_lost(
     data: &Path,
     path: &Path,
     allowed_loss: AllowedLoss,
-) -> Result<FolderId, BlockFolderError> {
+) -> Result<DirectoryId, BlockDirectoryError> {
     let file = data.join(RECORD_FILE);
     let (mut record, path) = (read::<Record>(&RealFiles, &file)?.unwrap_or_default(), absolute(path)?);
     let Some(id) = record.id_at(&path) else {
-        let recorded_paths: Vec<String> = record.folders.values().map(|path| path.display().to_string()).collect();
+        let recorded_paths: Vec<String> = record
+            .directories
+            .values()
+            .map(|path| path.display().to_string())
+            .collect();
         let recorded_paths = recorded_paths.join(", ");
-        return Err(BlockFolderError::NotOnRecord {
+        return Err(BlockDirectoryError::NotOnRecord {
             path,
             known: recorded_paths,
         });
     };
     if allowed_loss == AllowedLoss::Nothing && may_hold_blocks(&path, id) {
-        return Err(BlockFolderError::HoldsBlocks { path });
+        return Err(BlockDirectoryError::HoldsBlocks { path });
     }
-    record.folders.remove(&id);
+    record.directories.remove(&id);
     record.declared_lost.insert(id);
     write(&RealFiles, &file, &record)?;
     Ok(id)
 }
 
 /// Whether the directory is present and not known to be empty. It may have lost only its marker.
-fn may_hold_blocks(path: &Path, id: FolderId) -> bool {
+fn may_hold_blocks(path: &Path, id: DirectoryId) -> bool {
     let Ok(files) = RootedFiles::open(path) else {
         return false;
     };
     match read_marker(&files, path) {
-        Ok(Some(marker)) if marker.folder == id => {}
+        Ok(Some(marker)) if marker.directory == id => {}
         Ok(None) => {
             return files
                 .list(path)
@@ -209,11 +217,11 @@ struct InspectedDir {
 }
 
 impl InspectedDir {
-    fn into_claimed(self, node: FolderId, location: Location, random: &dyn Random) -> ClaimedDir {
+    fn into_claimed(self, node: DirectoryId, location: Location, random: &dyn Random) -> ClaimedDir {
         let new_marker = || {
-            let mut id = FolderId([0; 16]);
+            let mut id = DirectoryId([0; 16]);
             random.fill(&mut id.0);
-            Marker { node, folder: id }
+            Marker { node, directory: id }
         };
         ClaimedDir {
             path: self.path,
@@ -226,7 +234,7 @@ impl InspectedDir {
 
 impl ClaimedDir {
     /// Reinitialises the default block directory after it was emptied or deleted externally.
-    pub(super) fn recreate(&self) -> Result<(), BlockFolderError> {
+    pub(super) fn recreate(&self) -> Result<(), BlockDirectoryError> {
         let Location::InDataDir(data) = &self.location else {
             return Ok(());
         };
@@ -239,7 +247,7 @@ impl ClaimedDir {
     }
 
     /// Rewrites the marker of a directory that was emptied while in use.
-    pub(super) fn mark_emptied(&self, files: &dyn Files) -> Result<(), BlockFolderError> {
+    pub(super) fn mark_emptied(&self, files: &dyn Files) -> Result<(), BlockDirectoryError> {
         write(files, &self.path.join(MARKER_FILE), &self.marker)?;
         tracing::error!(path = %self.path.display(), "{EMPTIED_MESSAGE}");
         Ok(())
@@ -267,14 +275,14 @@ fn mount_of(path: &Path) -> Result<(u32, u32, u64), Errno> {
 }
 
 impl Record {
-    fn id_at(&self, path: &Path) -> Option<FolderId> {
-        let mut dirs = self.folders.iter();
+    fn id_at(&self, path: &Path) -> Option<DirectoryId> {
+        let mut dirs = self.directories.iter();
         dirs.find(|(_, recorded)| *recorded == path).map(|(id, _)| *id)
     }
 
     /// Given that `path` has no marker, returns the ID of the directory there if it was emptied or deleted rather than
     /// unmounted.
-    fn id_if_emptied(&self, path: &Path, data: &Path) -> Option<FolderId> {
+    fn id_if_emptied(&self, path: &Path, data: &Path) -> Option<DirectoryId> {
         let id = self.in_data_dir.filter(|id| self.id_at(path) == Some(*id))?;
         is_on_same_mount(path, data).then_some(id)
     }
@@ -284,9 +292,9 @@ impl Record {
 fn inspect_all(
     data: &Path,
     node: [u8; 16],
-    configured: &[BlockFolderConfig],
+    configured: &[BlockDirectoryConfig],
     record: Option<&Record>,
-) -> Result<Vec<InspectedDir>, BlockFolderError> {
+) -> Result<Vec<InspectedDir>, BlockDirectoryError> {
     let empty_record = Record::default();
     let (default_dir, current_record) = (
         absolute(&data.join(DEFAULT_BLOCK_DIR))?,
@@ -296,8 +304,8 @@ fn inspect_all(
     if configured.is_empty() {
         let mut default = inspect(default_dir.clone(), None)?;
         if default.marker.is_none() {
-            let (node, emptied_id) = (FolderId(node), current_record.id_if_emptied(&default_dir, data));
-            default.marker = emptied_id.map(|id| Marker { node, folder: id });
+            let (node, emptied_id) = (DirectoryId(node), current_record.id_if_emptied(&default_dir, data));
+            default.marker = emptied_id.map(|id| Marker { node, directory: id });
             default.was_emptied = emptied_id.is_some();
         }
         inspected.push(default);
@@ -305,10 +313,10 @@ fn inspect_all(
     for dir in configured {
         inspected.push(inspect(absolute(&dir.path)?, Some(dir.capacity.0))?);
     }
-    let present: BTreeSet<FolderId> = inspected
+    let present: BTreeSet<DirectoryId> = inspected
         .iter()
         .filter_map(|inspected| inspected.marker)
-        .map(|marker| marker.folder)
+        .map(|marker| marker.directory)
         .collect();
     let data = || data.to_owned();
     for (position, dir) in inspected.iter().enumerate() {
@@ -316,16 +324,16 @@ fn inspect_all(
         let is_same = |other: &&InspectedDir| other.path == *path || marker.is_some() && other.marker == *marker;
         let (path, other) = (path.clone(), inspected[..position].iter().find(is_same));
         if let Some(other) = other.map(|other| other.path.clone()) {
-            return Err(BlockFolderError::Twice { path, other });
+            return Err(BlockDirectoryError::Twice { path, other });
         }
         match *marker {
-            Some(marker) if marker.node.0 != node => return Err(BlockFolderError::Foreign { path }),
-            Some(marker) if current_record.declared_lost.contains(&marker.folder) => {
-                return Err(BlockFolderError::GivenUp { path });
+            Some(marker) if marker.node.0 != node => return Err(BlockDirectoryError::Foreign { path }),
+            Some(marker) if current_record.declared_lost.contains(&marker.directory) => {
+                return Err(BlockDirectoryError::GivenUp { path });
             }
             Some(_) => {}
             None => match current_record.id_at(&path).filter(|id| !present.contains(id)) {
-                Some(id) => return Err(BlockFolderError::NotMounted { path, id, data: data() }),
+                Some(id) => return Err(BlockDirectoryError::NotMounted { path, id, data: data() }),
                 // A node from a version without markers has its blocks in the default directory.
                 None if path == default_dir && record.is_none() => {}
                 None => {
@@ -333,22 +341,22 @@ fn inspect_all(
                     let capacity = Capacity(dir.capacity_bytes.unwrap_or_default());
                     capacity
                         .check()
-                        .map_err(|error| BlockFolderError::Capacity { path, error })?;
+                        .map_err(|error| BlockDirectoryError::Capacity { path, error })?;
                 }
             },
         }
     }
-    let missing = current_record.folders.iter().find(|(id, _)| !present.contains(id));
+    let missing = current_record.directories.iter().find(|(id, _)| !present.contains(id));
     match missing.map(|(id, path)| (*id, path.clone())) {
-        Some((id, path)) => Err(BlockFolderError::NotConfigured { path, id, data: data() }),
+        Some((id, path)) => Err(BlockDirectoryError::NotConfigured { path, id, data: data() }),
         None => Ok(inspected),
     }
 }
 
-fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, BlockFolderError> {
+fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, BlockDirectoryError> {
     let marker = match RootedFiles::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(BlockFolderError::Io { path, error }),
+        Err(error) => return Err(BlockDirectoryError::Io { path, error }),
         Ok(files) => read_marker(&files, &path)?,
     };
     Ok(InspectedDir {
@@ -361,20 +369,20 @@ fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, B
 
 /// Checks that a new directory is empty. Only the default one may be missing: any other must already exist, as evidence
 /// that its disk is mounted.
-fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockFolderError> {
+fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockDirectoryError> {
     match RealFiles.list(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && path == default_dir => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlockFolderError::NotThere { path }),
-        Err(error) => Err(BlockFolderError::Io { path, error }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlockDirectoryError::NotThere { path }),
+        Err(error) => Err(BlockDirectoryError::Io { path, error }),
         // A power failure may have left a partial marker.
         Ok(names) if names.iter().all(|name| is_system_dir(name) || name == TEMP_MARKER_FILE) => Ok(()),
-        Ok(_) => Err(BlockFolderError::NotEmpty { path }),
+        Ok(_) => Err(BlockDirectoryError::NotEmpty { path }),
     }
 }
 
 /// Writes the marker if it is missing. The marker is written before the record is updated. If the power fails in
 /// between, the marker alone identifies the directory at the next start.
-fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
+fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockDirectoryError> {
     let path = &claimed.path;
     if !path.exists() {
         let created = RealFiles
@@ -385,9 +393,11 @@ fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
     let file = path.join(MARKER_FILE);
     match read::<Marker>(&RealFiles, &file)? {
         Some(existing) if existing == claimed.marker => Ok(()),
-        Some(existing) if existing.node != claimed.marker.node => Err(BlockFolderError::Foreign { path: path.clone() }),
+        Some(existing) if existing.node != claimed.marker.node => {
+            Err(BlockDirectoryError::Foreign { path: path.clone() })
+        }
         // The marker was just written through another path to the same directory.
-        Some(_) => Err(BlockFolderError::Twice {
+        Some(_) => Err(BlockDirectoryError::Twice {
             path: path.clone(),
             other: path.clone(),
         }),
@@ -396,30 +406,30 @@ fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
 }
 
 /// Reads the marker of a directory, if it has one.
-pub(super) fn read_marker(files: &dyn Files, dir: &Path) -> Result<Option<Marker>, BlockFolderError> {
+pub(super) fn read_marker(files: &dyn Files, dir: &Path) -> Result<Option<Marker>, BlockDirectoryError> {
     read(files, &dir.join(MARKER_FILE))
 }
 
-fn read<T: for<'de> Deserialize<'de>>(files: &dyn Files, path: &Path) -> Result<Option<T>, BlockFolderError> {
+fn read<T: for<'de> Deserialize<'de>>(files: &dyn Files, path: &Path) -> Result<Option<T>, BlockDirectoryError> {
     let content = read_file(files, path).map_err(io_error(path))?;
     let parsed = content.map(|text| serde_json::from_slice(&text)).transpose();
-    parsed.map_err(|_| BlockFolderError::Damaged { path: path.to_owned() })
+    parsed.map_err(|_| BlockDirectoryError::Damaged { path: path.to_owned() })
 }
 
-fn write(files: &dyn Files, path: &Path, value: &impl Serialize) -> Result<(), BlockFolderError> {
+fn write(files: &dyn Files, path: &Path, value: &impl Serialize) -> Result<(), BlockDirectoryError> {
     let written = serde_json::to_string_pretty(value)
         .map_err(io::Error::from)
         .and_then(|text| replace_file(files, path, format!("{text}\n").as_bytes()));
     written.map_err(io_error(path))
 }
 
-fn absolute(path: &Path) -> Result<PathBuf, BlockFolderError> {
+fn absolute(path: &Path) -> Result<PathBuf, BlockDirectoryError> {
     std::path::absolute(path).map_err(io_error(path))
 }
 
-fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BlockFolderError {
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BlockDirectoryError {
     let path = path.to_owned();
-    move |error| BlockFolderError::Io { path, error }
+    move |error| BlockDirectoryError::Io { path, error }
 }
 
 #[cfg(test)]
@@ -431,21 +441,21 @@ mod tests {
 
     use super::*;
 
-    fn id(choices: &mut Choices) -> FolderId {
-        FolderId(choices.any())
+    fn id(choices: &mut Choices) -> DirectoryId {
+        DirectoryId(choices.any())
     }
 
     fn marker(choices: &mut Choices) -> Marker {
         Marker {
             node: id(choices),
-            folder: id(choices),
+            directory: id(choices),
         }
     }
 
     fn record(choices: &mut Choices) -> Record {
         let dirs = choices.list_of(|choices| (id(choices), choices.any()));
         Record {
-            folders: dirs.into_iter().collect(),
+            directories: dirs.into_iter().collect(),
             declared_lost: choices.list_of(id).into_iter().collect(),
             in_data_dir: choices.list_of(id).pop(),
         }

@@ -23,7 +23,7 @@ use super::order::WeightedDisk;
 use crate::OpenError;
 use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::Packing;
-use crate::data_dir::block_dirs::BlockFolderError;
+use crate::data_dir::block_dirs::BlockDirectoryError;
 use crate::files::Files;
 
 /// The number of consecutive unreadable blocks after which a disk is considered failed.
@@ -109,13 +109,14 @@ pub(super) enum PollOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", tag = "state", content = "why")]
-pub enum FolderState {
+pub enum DirectoryState {
     /// The directory is readable and writable.
     InUse,
     /// The directory is mounted read-only, or a write failed. It is used again when the disk is remounted.
     ReadOnly(String),
     /// The directory is missing or unreadable, so its blocks are unavailable on this node.
-    Away(String),
+    #[serde(rename = "away")]
+    Offline(String),
     /// The directory was emptied externally, and returns to use automatically.
     Emptied(String),
 }
@@ -159,24 +160,24 @@ impl Disk {
 
     pub(super) fn weighted(&self) -> WeightedDisk {
         WeightedDisk {
-            id: self.claimed.marker.folder,
+            id: self.claimed.marker.directory,
             weight: self.claimed.capacity_bytes.unwrap_or(1),
         }
     }
 
-    pub(super) fn dir_state(&self) -> FolderState {
+    pub(super) fn dir_state(&self) -> DirectoryState {
         match &*self.state.lock() {
             State::InUse(dir) => match dir.closed_reason() {
-                Some(reason) => FolderState::ReadOnly(reason),
-                None => FolderState::InUse,
+                Some(reason) => DirectoryState::ReadOnly(reason),
+                None => DirectoryState::InUse,
             },
             State::Offline(Outage {
                 reason,
                 return_condition,
                 ..
             }) => match return_condition {
-                ReturnCondition::AfterDeletion(_) => FolderState::Emptied(reason.clone()),
-                ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => FolderState::Away(reason.clone()),
+                ReturnCondition::AfterDeletion(_) => DirectoryState::Emptied(reason.clone()),
+                ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => DirectoryState::Offline(reason.clone()),
             },
         }
     }
@@ -340,7 +341,7 @@ impl Disk {
     }
 }
 
-fn unusable_reason(error: &BlockFolderError) -> String {
+fn unusable_reason(error: &BlockDirectoryError) -> String {
     format!("it cannot be used again: {error}")
 }
 
@@ -371,12 +372,12 @@ impl fmt::Display for MountError {
     }
 }
 
-impl fmt::Display for FolderState {
+impl fmt::Display for DirectoryState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FolderState::InUse => f.write_str("in use"),
-            FolderState::ReadOnly(reason) => write!(f, "READ-ONLY: {reason}"),
-            FolderState::Away(reason) | FolderState::Emptied(reason) => write!(f, "MISSING: {reason}"),
+            DirectoryState::InUse => f.write_str("in use"),
+            DirectoryState::ReadOnly(reason) => write!(f, "READ-ONLY: {reason}"),
+            DirectoryState::Offline(reason) | DirectoryState::Emptied(reason) => write!(f, "MISSING: {reason}"),
         }
     }
 }
@@ -392,5 +393,5 @@ pub struct BlockDirectoryInfo {
     /// rejects writes for lack of space.
     pub free_bytes: Option<u64>,
     /// The state of the directory.
-    pub how: FolderState,
+    pub how: DirectoryState,
 }

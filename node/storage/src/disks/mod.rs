@@ -36,8 +36,8 @@ use crate::files::Files;
 use crate::write_progress::WriteProgress;
 use block_files::BlockSetup;
 pub use claim::check as check_block_dirs;
-pub use claim::{AllowedLoss, BlockFolderConfig, declare_block_directory_lost};
-pub use disk::{BlockDirectoryInfo, FolderState};
+pub use claim::{AllowedLoss, BlockDirectoryConfig, declare_block_directory_lost};
+pub use disk::{BlockDirectoryInfo, DirectoryState};
 use disk::{Disk, OpenFiles, PollOutcome};
 use open_blocks::OpenBlocks;
 use order::{WeightedDisk, order};
@@ -65,7 +65,7 @@ impl Disks {
         setup: &BlockSetup,
         random: &dyn Random,
     ) -> Result<Self, OpenError> {
-        let claimed = claim::claim(data, setup.node, &setup.folders, random)?;
+        let claimed = claim::claim(data, setup.node, &setup.directories, random)?;
         let disk = |claimed| Disk::open(claimed, open.clone(), setup);
         Ok(Disks::new(claimed.into_iter().map(disk).collect::<Result<_, _>>()?))
     }
@@ -135,8 +135,8 @@ impl Disks {
         let errors: Option<Vec<BlocksError>> = targets.iter().map(|target| target.check_open().err()).collect();
         match errors.and_then(|errors| errors.into_iter().min_by_key(ToString::to_string)) {
             Some(error) => Err(error),
-            None if targets.is_empty() => Err(BlocksError::Away {
-                folder: self
+            None if targets.is_empty() => Err(BlocksError::Offline {
+                directory: self
                     .disks
                     .first()
                     .map(|disk| disk.path().to_owned())
@@ -232,7 +232,7 @@ impl Disks {
         for disk in &self.disks {
             let Some(dir) = disk.dir() else {
                 let dir = disk.path().to_owned();
-                list_error = Some(BlocksError::Away { folder: dir });
+                list_error = Some(BlocksError::Offline { directory: dir });
                 continue;
             };
             let names = dir.list(after, limit);
@@ -319,8 +319,8 @@ impl Disks {
 
     fn offline_error(&self, name: BlockName) -> BlocksError {
         let offline = self.ordered(name).find(|disk| disk.dir().is_none());
-        BlocksError::Away {
-            folder: offline.map(|disk| disk.path().to_owned()).unwrap_or_default(),
+        BlocksError::Offline {
+            directory: offline.map(|disk| disk.path().to_owned()).unwrap_or_default(),
         }
     }
 }

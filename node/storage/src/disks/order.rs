@@ -5,12 +5,12 @@
 //! disk moves only the blocks that it held.
 
 use crate::BlockName;
-use crate::data_dir::block_dirs::FolderId;
+use crate::data_dir::block_dirs::DirectoryId;
 
 /// The properties of a disk that determine its scores.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WeightedDisk {
-    pub id: FolderId,
+    pub id: DirectoryId,
     /// A disk of weight zero receives no blocks.
     pub(super) weight: u64,
 }
@@ -58,7 +58,7 @@ mod tests {
 
     fn weighted_disks(weights: &[u64]) -> Vec<WeightedDisk> {
         let weighted = |(number, weight): (u8, &u64)| WeightedDisk {
-            id: FolderId([number; 16]),
+            id: DirectoryId([number; 16]),
             weight: *weight,
         };
         (1..).zip(weights).map(weighted).collect()

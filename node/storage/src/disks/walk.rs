@@ -65,8 +65,8 @@ impl Disks {
         match current.map(|disk| (disk, disk.dir())) {
             Some((_, Some(dir))) => page = walk.order.step(&dir, limit),
             Some((disk, None)) => {
-                let folder = disk.path().to_owned();
-                (page.unread, walk.order.is_finished) = (Some(BlocksError::Away { folder }), true);
+                let directory = disk.path().to_owned();
+                (page.unread, walk.order.is_finished) = (Some(BlocksError::Offline { directory }), true);
             }
             None => walk.order.is_finished = true,
         }

@@ -122,7 +122,8 @@ impl Engine {
         };
         let total: u64 = segments.iter().map(|segment| segment.used()).sum();
         let live: u64 = segments.iter().map(|segment| segment.live()).sum();
-        let is_worthwhile = is_in_pass || total.saturating_sub(live) > live.max(self.config.waste_bytes);
+        let is_worthwhile =
+            is_in_pass || total.saturating_sub(live) > live.max(self.config.compaction_min_garbage_bytes);
         let next = oldest.header.first;
         let end = second.header.first;
         (is_worthwhile && end <= self.indexed().0 + 1).then(|| {

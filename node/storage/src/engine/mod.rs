@@ -71,8 +71,7 @@ pub struct RowsConfig {
     /// but not below 8 MiB.
     pub segment_bytes: u64,
     /// The log is not cleaned until it has this much garbage, unless the disk is nearly full.
-    #[serde(rename = "compaction_min_garbage_bytes")]
-    pub waste_bytes: u64,
+    pub compaction_min_garbage_bytes: u64,
     /// The size of the cache for index pages.
     pub cache_bytes: u64,
 }
@@ -83,7 +82,7 @@ impl Default for RowsConfig {
             min_free_bytes: 256 << 20,
             reserve_bytes: 192 << 20,
             segment_bytes: 32 << 20,
-            waste_bytes: 32 << 20,
+            compaction_min_garbage_bytes: 32 << 20,
             cache_bytes: 8 << 20,
         }
     }

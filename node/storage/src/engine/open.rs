@@ -95,7 +95,7 @@ impl Engine {
         (starts, last): (u64, u64),
     ) -> Result<(Self, OpenReport), OpenError> {
         let io = |error| OpenError::Io {
-            folder: dir.to_owned(),
+            directory: dir.to_owned(),
             error,
         };
         config.check().map_err(io)?;
@@ -225,7 +225,7 @@ fn fail_if_missing(dir: &Path, missing: Option<String>) -> Result<(), OpenError>
     let dir = dir.join(LOG_DIR);
     missing.map_or(Ok(()), |description| {
         Err(OpenError::Damaged {
-            folder: dir,
+            directory: dir,
             what: description,
         })
     })
@@ -240,7 +240,7 @@ pub(crate) fn closed_at(files: &dyn Files, dir: &Path) -> Result<Option<Checkpoi
     if let Some(description) = record.describe_mismatch(&recovered) {
         let dir = dir.to_owned();
         return Err(OpenError::Damaged {
-            folder: dir,
+            directory: dir,
             what: description,
         });
     }
@@ -290,7 +290,7 @@ pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage,
     if let Some(description) = record.and_then(|record| record.describe_mismatch(&recovered)) {
         let dir = dir.to_owned();
         return Err(OpenError::Damaged {
-            folder: dir,
+            directory: dir,
             what: description,
         });
     }

@@ -71,7 +71,7 @@ impl Replay<'_> {
     fn damaged(&self, description: String) -> OpenError {
         let dir = self.dir.to_owned();
         OpenError::Damaged {
-            folder: dir,
+            directory: dir,
             what: description,
         }
     }

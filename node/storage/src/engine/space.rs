@@ -51,12 +51,12 @@ impl Engine {
         let dir = self.dir.display();
         match fault {
             Some(cause) => {
-                tracing::error!(folder = %dir, %cause, "commits are stalled: writes are rejected, but reads continue")
+                tracing::error!(directory = %dir, %cause, "commits are stalled: writes are rejected, but reads continue")
             }
             None if table.is_stalled => {
-                tracing::error!(folder = %dir, "commits remain stalled because the disk is full")
+                tracing::error!(directory = %dir, "commits remain stalled because the disk is full")
             }
-            None => tracing::info!(folder = %dir, "commits have resumed"),
+            None => tracing::info!(directory = %dir, "commits have resumed"),
         }
     }
 
@@ -101,13 +101,13 @@ impl Engine {
         }
         let (dir, min_free_bytes) = (self.dir.display(), self.config.min_free_bytes);
         match admission {
-            WriteAdmission::Everything => tracing::info!(folder = %dir, free, "the disk has free space again"),
+            WriteAdmission::Everything => tracing::info!(directory = %dir, free, "the disk has free space again"),
             WriteAdmission::Upkeep => tracing::warn!(
-                folder = %dir, free, min_free_bytes,
+                directory = %dir, free, min_free_bytes,
                 "the disk is nearly full: new data is rejected, but reads and deletes continue; free some space"
             ),
             WriteAdmission::Nothing => tracing::error!(
-                folder = %dir, free, min_free_bytes,
+                directory = %dir, free, min_free_bytes,
                 "the disk is full, including its reserve: all writes are rejected, but reads continue; free some space"
             ),
         }
@@ -120,7 +120,7 @@ impl Engine {
 
     pub(super) fn full_error(&self, class: SpaceClass) -> RowsError {
         RowsError::Full {
-            folder: self.dir.display().to_string(),
+            directory: self.dir.display().to_string(),
             min_free_bytes: self.config.least_free_bytes(class),
         }
     }

@@ -260,7 +260,7 @@ impl<'a> Reader<'a> {
         let Some(losses) = &self.losses else {
             let dir = self.dir.to_owned();
             return Err(OpenError::Damaged {
-                folder: dir,
+                directory: dir,
                 what: description,
             });
         };
@@ -308,7 +308,7 @@ impl<'a> Reader<'a> {
                 .report_loss(number, "the header does not match this segment")
                 .map(|()| None),
             Err(BadHeader::Newer(format)) => Err(OpenError::Newer {
-                folder: self.dir.to_owned(),
+                directory: self.dir.to_owned(),
                 found: format,
                 known: SEGMENT_FORMAT,
             }),

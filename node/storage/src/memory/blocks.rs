@@ -145,8 +145,8 @@ impl Contents {
 
     fn check_online(&self) -> Result<(), BlocksError> {
         match self.offline {
-            true => Err(BlocksError::Away {
-                folder: PathBuf::from("memory"),
+            true => Err(BlocksError::Offline {
+                directory: PathBuf::from("memory"),
             }),
             false => Ok(()),
         }
@@ -222,7 +222,7 @@ impl MemoryBlocks {
         if !is_stored && !contents.has_space_for(bytes, block.uses_reserve) {
             contents.rejected_bytes = bytes;
             return Err(BlocksError::Full {
-                folder: PathBuf::from("memory"),
+                directory: PathBuf::from("memory"),
                 min_free_bytes: 0,
             });
         }
@@ -311,7 +311,7 @@ impl Blocks for MemoryBlocks {
         Box::pin(std::future::ready(accepts))
     }
 
-    fn is_disk_away(&self) -> bool {
+    fn is_disk_offline(&self) -> bool {
         self.disk.contents().offline
     }
 }

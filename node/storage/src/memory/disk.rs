@@ -57,7 +57,7 @@ impl MemoryDisk {
             min_free_bytes: 1 << 20,
             reserve_bytes: 768 << 10,
             segment_bytes: 16 << 10,
-            waste_bytes: 16 << 10,
+            compaction_min_garbage_bytes: 16 << 10,
             cache_bytes: 64 << 10,
         })
     }
@@ -156,7 +156,7 @@ impl MemoryDisk {
             rows => rows,
         };
         let rows = rows.map_err(|error| OpenError::Damaged {
-            folder: "/".into(),
+            directory: "/".into(),
             what: error.to_string(),
         })?;
         contents.durable = rows.value.into_iter().collect();

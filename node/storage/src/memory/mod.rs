@@ -190,7 +190,7 @@ impl Rows for MemoryRows {
         self.0.process.engine.durable_so_far()
     }
 
-    fn taking(&self) -> WriteAdmission {
+    fn write_admission(&self) -> WriteAdmission {
         self.0.process.engine.admission()
     }
 

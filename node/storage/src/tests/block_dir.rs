@@ -211,7 +211,7 @@ fn full_disk_rejects_only_puts() {
     assert_eq!(
         rejection,
         BlocksError::Full {
-            folder: "/".into(),
+            directory: "/".into(),
             min_free_bytes: 1000
         }
     );

@@ -13,8 +13,8 @@ use trellis_env::size::Capacity;
 
 use super::{block_on, env};
 use crate::{
-    BLOCK_MAX_BYTES, Block, BlockFiles, BlockFolderConfig, BlockName, BlockSetup, Blocks, BlocksError, Compression,
-    DataFolder, MemoryBlockDisk, MemoryBlocks, Urgency,
+    BLOCK_MAX_BYTES, Block, BlockDirectoryConfig, BlockFiles, BlockName, BlockSetup, Blocks, BlocksError, Compression,
+    DataDirectory, MemoryBlockDisk, MemoryBlocks, Urgency,
 };
 
 /// A block store that can be corrupted and crashed.
@@ -51,7 +51,7 @@ impl StoreUnderTest for InMemory {
 struct OnDisk {
     home: TempDir,
     setup: BlockSetup,
-    open: Option<(DataFolder, BlockFiles)>,
+    open: Option<(DataDirectory, BlockFiles)>,
 }
 
 impl OnDisk {
@@ -67,7 +67,7 @@ impl OnDisk {
             let path = home.path().join(name);
             fs::create_dir(&path).unwrap();
             let capacity = Capacity(tebibytes << 40);
-            BlockFolderConfig { path, capacity }
+            BlockDirectoryConfig { path, capacity }
         };
         let dirs = [("one", 1), ("two", 2), ("three", 3)].map(dir);
         let mut store = Self::with_dirs(home, dirs.into());
@@ -76,9 +76,9 @@ impl OnDisk {
         store
     }
 
-    fn with_dirs(home: TempDir, dirs: Vec<BlockFolderConfig>) -> Self {
+    fn with_dirs(home: TempDir, dirs: Vec<BlockDirectoryConfig>) -> Self {
         let setup = BlockSetup {
-            folders: dirs,
+            directories: dirs,
             ..BlockSetup::default()
         };
         let mut store = Self {
@@ -96,7 +96,7 @@ impl OnDisk {
         let default_dir = self.home.path().join("blocks");
         let dirs = self
             .setup
-            .folders
+            .directories
             .iter()
             .map(|dir| dir.path.clone())
             .chain([default_dir]);
@@ -122,7 +122,7 @@ impl StoreUnderTest for OnDisk {
 
     fn crash(&mut self) {
         self.open = None;
-        let dir = DataFolder::open(self.home.path()).unwrap();
+        let dir = DataDirectory::open(self.home.path()).unwrap();
         let blocks = BlockFiles::open(&dir, &self.setup, env().random.as_ref()).unwrap();
         self.open = Some((dir, blocks));
     }

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use trellis_env::size::Capacity;
 
 use super::disks::{Fixture, block, is_readable, put_all, rebalance_all, walk};
-use crate::data_dir::block_dirs::BlockFolderError;
+use crate::data_dir::block_dirs::BlockDirectoryError;
 use crate::disks::{AllowedLoss, declare_block_directory_lost};
-use crate::{BlockFolderConfig, OpenError};
+use crate::{BlockDirectoryConfig, OpenError};
 
 #[test]
 fn start_with_missing_disk_fails_and_changes_nothing() {
@@ -16,10 +16,10 @@ fn start_with_missing_disk_fails_and_changes_nothing() {
     put_all(&fixture.open(), 0..10);
     fixture.unmount("a");
     let error = fixture.rejection();
-    assert!(matches!(error, BlockFolderError::NotMounted { .. }), "{error}");
+    assert!(matches!(error, BlockDirectoryError::NotMounted { .. }), "{error}");
     assert!(error.to_string().contains("replace-folder"), "{error}");
     fs::remove_dir(fixture.path("a")).unwrap();
-    assert!(matches!(fixture.rejection(), BlockFolderError::NotMounted { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::NotMounted { .. }));
     // The disk is also accepted at another path.
     fixture.dirs[0].path = fixture.path("unmounted");
     assert!((0..10).all(|number| is_readable(&fixture.open(), number)));
@@ -28,7 +28,7 @@ fn start_with_missing_disk_fails_and_changes_nothing() {
     fixture.mount("a");
     let omitted = fixture.dirs.pop().unwrap();
     let error = fixture.rejection();
-    assert!(matches!(error, BlockFolderError::NotConfigured { .. }), "{error}");
+    assert!(matches!(error, BlockDirectoryError::NotConfigured { .. }), "{error}");
     fixture.dirs.push(omitted);
     assert!((0..10).all(|number| is_readable(&fixture.open(), number)));
 }
@@ -39,23 +39,23 @@ fn foreign_or_invalid_block_directory_is_rejected() {
     drop(fixture.open());
     assert!(matches!(
         fixture.open_as([8; 16]),
-        Err(OpenError::BlockFolder(BlockFolderError::Foreign { .. }))
+        Err(OpenError::BlockDirectory(BlockDirectoryError::Foreign { .. }))
     ));
     fixture.dirs.push(fixture.dirs[0].clone());
-    assert!(matches!(fixture.rejection(), BlockFolderError::Twice { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::Twice { .. }));
     fixture.dirs.pop();
     fixture.add("b");
     fs::remove_dir(fixture.path("b")).unwrap();
-    assert!(matches!(fixture.rejection(), BlockFolderError::NotThere { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::NotThere { .. }));
     fs::create_dir(fixture.path("b")).unwrap();
     fs::write(fixture.path("b/photo"), b"mine").unwrap();
-    assert!(matches!(fixture.rejection(), BlockFolderError::NotEmpty { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::NotEmpty { .. }));
     assert_eq!(walk(&fixture.path("b")), ["photo"]);
     fs::rename(fixture.path("b/photo"), fixture.path("photo")).unwrap();
     fs::create_dir(fixture.path("b/lost+found")).unwrap();
     drop(fixture.open());
     fs::write(fixture.path("b/block-folder.json"), b"{").unwrap();
-    assert!(matches!(fixture.rejection(), BlockFolderError::Damaged { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::Damaged { .. }));
 }
 
 #[test]
@@ -65,13 +65,13 @@ fn disk_declared_lost_is_replaced_and_never_accepted_again() {
     fixture.unmount("a");
     let data = fixture.path("data");
     let unknown = declare_block_directory_lost(&data, &fixture.path("c"), AllowedLoss::Blocks);
-    assert!(matches!(unknown, Err(BlockFolderError::NotOnRecord { .. })));
+    assert!(matches!(unknown, Err(BlockDirectoryError::NotOnRecord { .. })));
     let result = declare_block_directory_lost(&data, &fixture.path("b"), AllowedLoss::Nothing);
-    assert!(matches!(result, Err(BlockFolderError::HoldsBlocks { .. })));
+    assert!(matches!(result, Err(BlockDirectoryError::HoldsBlocks { .. })));
     // A directory with files may have lost only its marker.
     fs::write(fixture.path("a/left"), "").unwrap();
     let result = declare_block_directory_lost(&data, &fixture.path("a"), AllowedLoss::Nothing);
-    assert!(matches!(result, Err(BlockFolderError::HoldsBlocks { .. })));
+    assert!(matches!(result, Err(BlockDirectoryError::HoldsBlocks { .. })));
     fs::remove_file(fixture.path("a/left")).unwrap();
     declare_block_directory_lost(&data, &fixture.path("a"), AllowedLoss::Nothing).unwrap();
     let disks = fixture.open();
@@ -82,7 +82,7 @@ fn disk_declared_lost_is_replaced_and_never_accepted_again() {
     drop(disks);
     fs::rename(fixture.path("a"), fixture.path("new")).unwrap();
     fs::rename(fixture.path("unmounted"), fixture.path("a")).unwrap();
-    assert!(matches!(fixture.rejection(), BlockFolderError::GivenUp { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::GivenUp { .. }));
 }
 
 #[test]
@@ -111,9 +111,9 @@ fn default_block_directory_needs_no_configuration() {
     put_all(&fixture.open(), 0..10);
     assert!(default_dir.join("block-folder.json").exists());
     fixture.add("b");
-    assert!(matches!(fixture.rejection(), BlockFolderError::NotConfigured { .. }));
+    assert!(matches!(fixture.rejection(), BlockDirectoryError::NotConfigured { .. }));
     let capacity = Capacity(0);
-    fixture.dirs.push(BlockFolderConfig {
+    fixture.dirs.push(BlockDirectoryConfig {
         path: default_dir,
         capacity,
     });

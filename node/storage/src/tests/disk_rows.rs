@@ -192,8 +192,8 @@ fn stale_or_missing_index_is_updated_after_clean_shutdown() {
 fn second_open_fails_and_names_locked_directory() {
     let subject = OnDisk::new(small_config());
     let mut second = OnDisk::new(small_config());
-    let error = crate::DataFolder::open(subject.path()).unwrap_err();
-    assert!(matches!(&error, OpenError::Locked { folder: dir } if dir == subject.path()));
+    let error = crate::DataDirectory::open(subject.path()).unwrap_err();
+    assert!(matches!(&error, OpenError::Locked { directory: dir } if dir == subject.path()));
     second.kill();
     second.start().unwrap();
 }
@@ -202,7 +202,7 @@ fn second_open_fails_and_names_locked_directory() {
 fn damaged_log_is_rejected_with_its_path() {
     let (mut subject, _) = filled_store(RowsConfig {
         segment_bytes: 1 << 24,
-        waste_bytes: 1 << 30,
+        compaction_min_garbage_bytes: 1 << 30,
         ..small_config()
     });
     // One more commit, which proves that those before it were on disk.
@@ -217,7 +217,7 @@ fn damaged_log_is_rejected_with_its_path() {
     fs::write(&names[0], data).unwrap();
     let error = subject.start().unwrap_err();
     assert!(
-        matches!(&error, OpenError::Damaged { folder: dir, .. } if *dir == log),
+        matches!(&error, OpenError::Damaged { directory: dir, .. } if *dir == log),
         "{error}"
     );
 }
@@ -226,7 +226,7 @@ fn damaged_log_is_rejected_with_its_path() {
 fn corrupt_row_does_not_affect_other_rows() {
     let (mut subject, _) = filled_store(RowsConfig {
         segment_bytes: 1 << 24,
-        waste_bytes: 1 << 30,
+        compaction_min_garbage_bytes: 1 << 30,
         ..small_config()
     });
     subject.store().apply(vec![put("broken", vec![0xaa; 9000])]).unwrap();

@@ -12,11 +12,11 @@ use trellis_env::size::Capacity;
 
 use super::SeededRandom;
 use super::faulty::{Faults, FaultyFiles};
-use crate::data_dir::block_dirs::BlockFolderError;
+use crate::data_dir::block_dirs::BlockDirectoryError;
 use crate::disks::rooted::RootedFiles;
-use crate::disks::{Disks, FolderState};
+use crate::disks::{DirectoryState, Disks};
 use crate::files::Files;
-use crate::{Block, BlockFolderConfig, BlockName, BlockSetup, BlockWalk, BlocksError, OpenError, WalkPosition};
+use crate::{Block, BlockDirectoryConfig, BlockName, BlockSetup, BlockWalk, BlocksError, OpenError, WalkPosition};
 
 const NODE: [u8; 16] = [7; 16];
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -24,7 +24,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A data directory and separate block directories. Faults can be injected into the first one.
 pub(super) struct Fixture {
     home: TempDir,
-    pub(crate) dirs: Vec<BlockFolderConfig>,
+    pub(crate) dirs: Vec<BlockDirectoryConfig>,
     pub(super) faults: Arc<Faults>,
     random: SeededRandom,
 }
@@ -51,13 +51,13 @@ impl Fixture {
         let path = self.path(name);
         fs::create_dir(&path).unwrap();
         let capacity = Capacity(1 << 40);
-        self.dirs.push(BlockFolderConfig { path, capacity });
+        self.dirs.push(BlockDirectoryConfig { path, capacity });
     }
 
     pub(super) fn open_as(&self, node: [u8; 16]) -> Result<Disks, OpenError> {
         let setup = BlockSetup {
             node,
-            folders: self.dirs.clone(),
+            directories: self.dirs.clone(),
             min_free_bytes: 1,
             ..BlockSetup::default()
         };
@@ -79,9 +79,9 @@ impl Fixture {
         self.open_as(NODE).unwrap()
     }
 
-    pub(crate) fn rejection(&self) -> BlockFolderError {
+    pub(crate) fn rejection(&self) -> BlockDirectoryError {
         match self.open_as(NODE) {
-            Err(OpenError::BlockFolder(error)) => error,
+            Err(OpenError::BlockDirectory(error)) => error,
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("the disks opened unexpectedly"),
         }
@@ -129,7 +129,7 @@ pub(crate) fn is_readable(disks: &Disks, number: u32) -> bool {
     let block = block(number);
     let found = match disks.get(block.name()) {
         // The block may be on the offline disk.
-        Err(BlocksError::Away { .. }) => None,
+        Err(BlocksError::Offline { .. }) => None,
         found => found.unwrap(),
     };
     assert_eq!(disks.has(block.name()).unwrap_or(false), found.is_some());
@@ -263,12 +263,12 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     fixture.unmount("a");
     assert!(disks.poll());
     assert!(!disks.poll(), "the change is reported only once");
-    assert!(matches!(disks.statuses()[0].how, FolderState::Away(_)));
+    assert!(matches!(disks.statuses()[0].how, DirectoryState::Offline(_)));
     let (readable, unavailable): (Vec<u32>, Vec<u32>) = (0..40).partition(|number| is_readable(&disks, *number));
     assert_eq!(unavailable.len(), blocks_on_a);
     assert!(matches!(
         disks.has(block(unavailable[0]).name()),
-        Err(BlocksError::Away { .. })
+        Err(BlocksError::Offline { .. })
     ));
     put_all(&disks, 0..60);
     assert_eq!(fixture.blocks_in("b"), 60);
@@ -281,12 +281,12 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     let (removed, retained) = (unavailable[0], unavailable[1]);
     assert!(matches!(
         disks.remove(block(removed).name()),
-        Err(BlocksError::Away { .. })
+        Err(BlocksError::Offline { .. })
     ));
 
     fixture.mount("a");
     assert!(disks.poll());
-    assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+    assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
     assert!(is_readable(&disks, removed) && is_readable(&disks, retained));
     disks.remove(block(removed).name()).unwrap();
     disks.remove(block(readable[0]).name()).unwrap();
@@ -309,7 +309,7 @@ fn disk_unmounted_on_host_goes_offline_although_still_visible() {
     assert!(disks.poll());
     let state = &disks.statuses()[0].how;
     assert!(
-        matches!(state, FolderState::Away(reason) if reason.contains("ReadWritePaths=")),
+        matches!(state, DirectoryState::Offline(reason) if reason.contains("ReadWritePaths=")),
         "{state}"
     );
     put_all(&disks, 0..60);
@@ -317,7 +317,7 @@ fn disk_unmounted_on_host_goes_offline_although_still_visible() {
     assert!(!disks.poll(), "a detached disk stays offline although it is visible");
     fixture.faults.detached.store(false, Ordering::Relaxed);
     assert!(disks.poll());
-    assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+    assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
     drop(disks);
 
     fixture.faults.detached.store(true, Ordering::Relaxed);
@@ -340,14 +340,14 @@ fn directory_emptied_while_in_use_is_used_again() {
         fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
     }
     assert!(disks.poll(), "the change is detected immediately");
-    assert!(matches!(disks.statuses()[0].how, FolderState::Emptied(_)));
+    assert!(matches!(disks.statuses()[0].how, DirectoryState::Emptied(_)));
     // The external deletion is still in progress.
     fs::write(fixture.path("a").join("last"), "").unwrap();
     assert!(!disks.poll() && walk(&fixture.path("a")) == ["last"]);
     fs::remove_file(fixture.path("a").join("last")).unwrap();
     assert!(!disks.poll() && !disks.poll(), "the marker is rewritten");
     assert!(disks.poll(), "the directory is back in use");
-    assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+    assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
     assert_eq!(
         (0..40).filter(|number| !is_readable(&disks, *number)).count(),
         blocks_on_a
@@ -363,9 +363,9 @@ fn without_any_disk_nothing_is_stored() {
     disks.put(&block(1)).unwrap();
     fixture.unmount("a");
     assert!(disks.poll());
-    assert!(matches!(disks.put(&block(2)), Err(BlocksError::Away { .. })));
+    assert!(matches!(disks.put(&block(2)), Err(BlocksError::Offline { .. })));
     assert!(
-        matches!(disks.get(block(1).name()), Err(BlocksError::Away { .. })),
+        matches!(disks.get(block(1).name()), Err(BlocksError::Offline { .. })),
         "the block cannot be reported as absent"
     );
     assert!(disks.check_open().is_err());
@@ -402,7 +402,7 @@ fn disk_with_failing_writes_still_serves_reads() {
     put_all(&disks, 0..40);
     fixture.faults.writes_fail.store(true, Ordering::Relaxed);
     put_all(&disks, 40..80);
-    assert!(matches!(disks.statuses()[0].how, FolderState::ReadOnly(_)));
+    assert!(matches!(disks.statuses()[0].how, DirectoryState::ReadOnly(_)));
     assert!((0..80).all(|number| is_readable(&disks, number)));
     let (on_a, on_b): (Vec<u32>, Vec<u32>) = (0..40).partition(|number| disks.remove(block(*number).name()).is_err());
     assert!(!on_a.is_empty() && !on_b.is_empty());
@@ -411,7 +411,7 @@ fn disk_with_failing_writes_still_serves_reads() {
     assert!(disks.poll());
     fixture.mount("a");
     assert!(disks.poll());
-    assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+    assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
     assert!(on_a.iter().all(|number| disks.remove(block(*number).name()).is_ok()));
 }
 
@@ -421,7 +421,7 @@ fn disk_mounted_read_only_at_start_serves_reads() {
     put_all(&fixture.open(), 0..40);
     fixture.faults.read_only.store(true, Ordering::Relaxed);
     let disks = fixture.open();
-    assert!(matches!(disks.statuses()[0].how, FolderState::ReadOnly(_)));
+    assert!(matches!(disks.statuses()[0].how, DirectoryState::ReadOnly(_)));
     let on_a = fixture.blocks_in("a");
     put_all(&disks, 40..80);
     assert!(on_a > 0 && (0..80).all(|number| is_readable(&disks, number)));

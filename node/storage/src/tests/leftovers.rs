@@ -10,7 +10,7 @@ use super::disks::{Fixture, is_readable, put_all};
 use super::subjects::small_config;
 use super::workload::rows;
 use super::{SeededRandom, put, remove};
-use crate::disks::{AllowedLoss, FolderState, declare_block_directory_lost};
+use crate::disks::{AllowedLoss, DirectoryState, declare_block_directory_lost};
 use crate::engine::{Engine, Step};
 use crate::files::RealFiles;
 use crate::log::recovery::segment_numbers;
@@ -183,7 +183,7 @@ fn block_directory_keeps_foreign_directories_when_it_opens_or_becomes_writable()
         fixture.faults.read_only.store(is_read_only, Ordering::Relaxed);
         disks.poll();
     }
-    assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+    assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
     put_all(&disks, 2..3);
     assert!((0..3).all(|number| is_readable(&disks, number)));
     assert_eq!(disks.list(None, 10).found.len(), 3);

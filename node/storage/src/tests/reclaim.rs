@@ -24,7 +24,7 @@ impl Store {
             min_free_bytes: 32 * SEGMENT_BYTES,
             reserve_bytes: 16 * SEGMENT_BYTES,
             segment_bytes: SEGMENT_BYTES,
-            waste_bytes: u64::MAX,
+            compaction_min_garbage_bytes: u64::MAX,
             ..small_config()
         };
         Self::with_config(config, count, bytes)

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::{SeededRandom, block_on, env};
 use crate::engine::Engine;
 use crate::memory::SimDisk;
-use crate::{Batch, DataFolder, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows, RowsConfig};
+use crate::{Batch, DataDirectory, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows, RowsConfig};
 
 /// A row store that can be crashed.
 pub(super) trait StoreUnderTest {
@@ -75,7 +75,7 @@ impl StoreUnderTest for InMemory {
 /// The real store with its threads and files.
 pub(super) struct OnDisk {
     pub(crate) home: TempDir,
-    pub(crate) open: Option<(DataFolder, DiskRows)>,
+    pub(crate) open: Option<(DataDirectory, DiskRows)>,
     pub(crate) config: RowsConfig,
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn small_config() -> RowsConfig {
         min_free_bytes: 0,
         reserve_bytes: 0,
         segment_bytes: 4096,
-        waste_bytes: 8192,
+        compaction_min_garbage_bytes: 8192,
         cache_bytes: 4096,
     }
 }
@@ -115,7 +115,7 @@ impl OnDisk {
     }
 
     pub(crate) fn start(&mut self) -> Result<OpenReport, OpenError> {
-        let dir = DataFolder::open(self.home.path())?;
+        let dir = DataDirectory::open(self.home.path())?;
         let (rows, report) = DiskRows::open(&dir, self.config.clone(), Arc::new(SeededRandom::new(3)))?;
         self.open = Some((dir, rows));
         Ok(report)

@@ -18,7 +18,7 @@ use crate::engine::{Engine, Step};
 use crate::fault::sync_failed;
 use crate::files::{FileHandle, Files, OpenFor};
 use crate::memory::{Loss, SimDisk};
-use crate::{BlocksError, FolderState, RowsError, StorageFault};
+use crate::{BlocksError, DirectoryState, RowsError, StorageFault};
 
 const FAULTS: [StorageFault; 2] = [StorageFault::NoDescriptors, StorageFault::ReadOnly];
 
@@ -204,11 +204,11 @@ fn remounted_disk_is_reported_without_a_write_and_used_again() {
         let disks = fixture.open();
         set_read_only(true);
         assert!(!disks.poll());
-        assert!(matches!(disks.statuses()[0].how, FolderState::ReadOnly(_)));
+        assert!(matches!(disks.statuses()[0].how, DirectoryState::ReadOnly(_)));
         assert_eq!(disks.put(&block(9)).unwrap_err().fault(), Some(StorageFault::ReadOnly));
         set_read_only(false);
         assert!(disks.poll(), "the node must check for blocks that it missed");
-        assert_eq!(disks.statuses()[0].how, FolderState::InUse);
+        assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
         put_all(&disks, 0..5);
     }
 }

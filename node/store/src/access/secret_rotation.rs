@@ -109,7 +109,7 @@ impl ClusterStore {
             match rotation.step().clone() {
                 RotationStep::ReadDecision => {
                     let entry = entries::get(coordinator, KIND, &name).await?;
-                    decided_by = entry.as_ref().map(|entry| entry.made_by);
+                    decided_by = entry.as_ref().map(|entry| entry.written_by);
                     rotation.on_decision::<NodeRules>(entry.map(|entry| decode_id(&entry.text)));
                 }
                 RotationStep::Fetch(id) => {

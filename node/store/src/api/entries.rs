@@ -18,7 +18,7 @@ pub struct StoredEntry {
     /// The content of the entry.
     pub text: Blob,
     /// The operation that wrote the entry. A change can be made conditional on it.
-    pub made_by: OpId,
+    pub written_by: OpId,
 }
 
 /// All entries of a kind, ordered by name.
@@ -38,11 +38,11 @@ pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(S
 
 /// Reads an entry; `None` if it does not exist.
 pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Result<Option<StoredEntry>, StoreError> {
-    let found = read_control(coordinator, Address::entry(kind, name), Fetch::Head).await?;
+    let found = read_control(coordinator, Address::entry(kind, name), Fetch::Metadata).await?;
     let stored = found.accepted.and_then(|accepted| match accepted.content {
         Content::Value(Row::Entry(Entry { text })) => Some(StoredEntry {
             text,
-            made_by: accepted.op,
+            written_by: accepted.op,
         }),
         Content::Value(_) | Content::Tombstone => None,
     });
@@ -62,7 +62,7 @@ pub(crate) async fn swap(
 ) -> Result<bool, StoreError> {
     let target = Target::of(Address::entry(kind, name));
     let swap = Swap {
-        guard: expected_op.map_or(Guard::Absent, Guard::MadeBy),
+        guard: expected_op.map_or(Guard::Absent, Guard::WrittenBy),
         content: text.map_or(Content::Tombstone, |text| Content::Value(Row::Entry(Entry { text }))),
     };
     let swap_result = coordinator

@@ -96,7 +96,7 @@ impl ClusterStore {
 
     /// Waits until no node uses bucket settings or access keys that it cached before this call.
     pub async fn wait_for_cached_settings(&self) {
-        let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
+        let ttl = Duration::from_millis(self.coordinator.limits.metadata_cache_ttl_ms);
         self.coordinator.env.clock.sleep(ttl).await;
     }
 

@@ -30,7 +30,7 @@ pub(crate) async fn read_control(
         Some(Ok(Found { accepted, gate }))
     };
     let found = match (offline::limit_ms(), offline::candidate()) {
-        (Some(limit_ms), _) => read_locally(limit_ms).await.unwrap_or(Err(ClusterError::Unreached)),
+        (Some(limit_ms), _) => read_locally(limit_ms).await.unwrap_or(Err(ClusterError::NoQuorum)),
         (None, None) => coordinator.read_row(&target, fetch).await,
         (None, Some(candidate)) => {
             let offline = async {
@@ -40,7 +40,7 @@ pub(crate) async fn read_control(
                 Some(found)
             };
             let has_no_quorum = |found: &Result<Found, ClusterError>| {
-                matches!(found, Err(ClusterError::Unreached | ClusterError::Corrupt))
+                matches!(found, Err(ClusterError::NoQuorum | ClusterError::Corrupt))
             };
             let quorum_read = coordinator.read_row(&target, fetch);
             coordinator
@@ -58,7 +58,7 @@ pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketN
     let target = Target::of(Address::name(name.as_str()));
     let (names, is_signed) = (vec![name], false);
     match offline_limit_ms(coordinator, &Candidate { names, is_signed }).await {
-        Some(limit_ms) => read_offline(coordinator, &target, Fetch::Head, limit_ms)
+        Some(limit_ms) => read_offline(coordinator, &target, Fetch::Metadata, limit_ms)
             .await
             .is_some(),
         None => false,
@@ -70,7 +70,7 @@ pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketN
 async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> Option<u64> {
     for name in &candidate.names {
         let target = Target::of(Address::name(name.as_str()));
-        let report = read_offline(coordinator, &target, Fetch::Head, u64::MAX).await?;
+        let report = read_offline(coordinator, &target, Fetch::Metadata, u64::MAX).await?;
         let Some(id) = live_row(&report).and_then(name_row) else {
             continue;
         };

@@ -292,7 +292,7 @@ impl Buckets {
         };
         if named_bucket == id {
             let swap = Swap {
-                guard: Guard::MadeBy(op),
+                guard: Guard::WrittenBy(op),
                 content: Content::Tombstone,
             };
             let target = Target::of(Address::name(bucket.name.as_str()));

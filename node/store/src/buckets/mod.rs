@@ -1,8 +1,8 @@
 //! Buckets and their names, which are rows of the *system partition*, the partition for cluster-wide metadata.
 //!
 //! A bucket's row is stored by ID, and is visible to clients only while a name row points to it. After their creation,
-//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`. A stale entry cannot hide a
-//! deletion, because the deletion closes the bucket's [gates](trellis_spec::gate).
+//! both change only by compare-and-swap. Lookups are cached for `limits.metadata_cache_ttl_ms`. A stale entry cannot
+//! hide a deletion, because the deletion closes the bucket's [gates](trellis_spec::gate).
 
 mod aliases;
 pub(crate) mod control;
@@ -170,7 +170,7 @@ impl Buckets {
 
     /// Reads the bucket with this ID from a quorum; `None` if it has been deleted.
     pub(crate) async fn bucket_by_id(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
-        let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Head).await?;
+        let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Metadata).await?;
         let bucket = found.live().inspect(|row| self.observe(row)).and_then(Row::bucket);
         Ok(bucket
             .filter(|bucket| bucket.state != BucketState::Deleted)
@@ -296,7 +296,7 @@ impl Buckets {
 
     /// Reads the row of a bucket name, which may be a tombstone.
     async fn read_name_row(&self, name: &BucketName) -> Result<Option<Accepted<Row>>, StoreError> {
-        let found = read_control(&self.coordinator, Address::name(name.as_str()), Fetch::Head).await?;
+        let found = read_control(&self.coordinator, Address::name(name.as_str()), Fetch::Metadata).await?;
         Ok(found.accepted)
     }
 
@@ -333,7 +333,7 @@ impl Buckets {
             return Ok(Guard::Absent);
         };
         match self.stored_bucket(id).await? {
-            Some(stored) if stored.row.bucket.state == BucketState::Deleted => Ok(Guard::MadeBy(current.op)),
+            Some(stored) if stored.row.bucket.state == BucketState::Deleted => Ok(Guard::WrittenBy(current.op)),
             Some(stored) if stored.row.bucket.owner == caller.as_str() => Err(StoreError::BucketAlreadyOwnedByYou),
             Some(_) | None => Err(StoreError::BucketAlreadyExists),
         }
@@ -409,7 +409,7 @@ impl Buckets {
 /// The swap that stores a bucket's row if `current` is still the operation that last wrote it.
 fn replacement(current: OpId, row: BucketRow) -> Swap {
     Swap {
-        guard: Guard::MadeBy(current),
+        guard: Guard::WrittenBy(current),
         content: Content::Value(row.write()),
     }
 }

@@ -90,7 +90,8 @@ impl Quotas {
         }
         let now = env.clock.monotonic_with_suspend();
         let elapsed = now.saturating_sub(started);
-        let lifetime = Duration::from_millis(self.coordinator.limits.control_cache_ms).max(elapsed * SLOW_COUNT_REUSE);
+        let lifetime =
+            Duration::from_millis(self.coordinator.limits.metadata_cache_ttl_ms).max(elapsed * SLOW_COUNT_REUSE);
         let count = Count {
             bytes,
             uploads,

@@ -326,7 +326,7 @@ impl Quotas {
         let ids = [bucket_id(bucket)];
         let with_items = self.buckets.marked_among(&ids);
         let usage = self.coordinator.usage_now(&ids, BucketIndex::SHARDS, &with_items);
-        let (usage, found) = tokio::join!(usage, self.coordinator.read_row(target, Fetch::Head));
+        let (usage, found) = tokio::join!(usage, self.coordinator.read_row(target, Fetch::Metadata));
         let found = found.map_err(read_failed)?;
         // While versioning is enabled, a new version replaces nothing.
         let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();

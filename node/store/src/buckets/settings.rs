@@ -116,7 +116,7 @@ impl Buckets {
 
     /// Waits until no node starts a request with settings from before this call.
     async fn wait_for_caches(&self, id: BucketId) {
-        let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
+        let ttl = Duration::from_millis(self.coordinator.limits.metadata_cache_ttl_ms);
         if self.has_peers() {
             self.coordinator.env.clock.sleep(ttl).await;
         }

@@ -76,7 +76,7 @@ impl Buckets {
     /// The bucket's versioning state according to the cache; `None` if it has never had versioning.
     pub async fn versioning(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
         let state_of = |cached: &CachedBucket| (cached.info.id == bucket.id).then_some(cached.versioned);
-        let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
+        let ttl = Duration::from_millis(self.coordinator.limits.metadata_cache_ttl_ms);
         match self.cache.peek(&bucket.name, state_of) {
             Some((Some(None), age)) if age < UNVERSIONED_MAX_AGE => Ok(None),
             Some((Some(versioned), age)) if age < ttl => Ok(versioned),
@@ -101,7 +101,7 @@ impl Buckets {
             .coordinator
             .env
             .clock
-            .sleep(Duration::from_millis(limits.control_cache_ms));
+            .sleep(Duration::from_millis(limits.metadata_cache_ttl_ms));
         // Replicas that miss this write adopt the gate from the next versioned request.
         if let Err(error) = self.set_gate(id, gate, ballot).await {
             tracing::debug!(%error, "failed to write the gate of a versioned bucket");

@@ -115,7 +115,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
     pub fn new(coordinator: &Arc<Coordinator>) -> Self {
         Cache {
             coordinator: Arc::clone(coordinator),
-            ttl: Duration::from_millis(coordinator.limits.control_cache_ms),
+            ttl: Duration::from_millis(coordinator.limits.metadata_cache_ttl_ms),
             entries: Mutex::new(BTreeMap::new()),
             invalidated_at: Mutex::default(),
             activation: Notify::new(),

@@ -56,7 +56,9 @@ impl Sources {
         };
         let is_unchanged = |index: usize| async move {
             let (address, expected) = &self.rows[index];
-            let found = coordinator.read_row(&Target::of(address.clone()), Fetch::Head).await;
+            let found = coordinator
+                .read_row(&Target::of(address.clone()), Fetch::Metadata)
+                .await;
             found.is_ok_and(|found| revision(&found) == *expected)
         };
         let reads = stream::iter(0..self.rows.len()).map(is_unchanged);

@@ -52,7 +52,7 @@ pub trait CoordinatorExt {
 
 impl CoordinatorExt for Coordinator {
     async fn read_head(&self, target: &Target) -> Result<Found, StoreError> {
-        self.read_row(target, Fetch::Head).await.map_err(read_failed)
+        self.read_row(target, Fetch::Metadata).await.map_err(read_failed)
     }
     fn fresh_op(&self) -> OpId {
         OpId(self.env.random_id())
@@ -80,15 +80,17 @@ impl CoordinatorExt for Coordinator {
     fn upload_timeout_s(&self, size: Option<u64>) -> u64 {
         let limits = &self.limits;
         let transfer_s = |bytes: u64| {
-            let seconds = (bytes >> 10) / limits.upload_slowest_kib_s.max(1);
+            let seconds = (bytes >> 10) / limits.upload_min_rate_kib_s.max(1);
             let link_rate = (bytes > SMALL_UPLOAD_MAX_BYTES)
                 .then(|| self.calls.slowest_rate())
                 .flatten();
             let slowdown = link_rate.map_or(1, |rate| (REFERENCE_LINK_BYTES_PER_S / rate.max(1)).max(1));
             seconds.saturating_mul(slowdown)
         };
-        let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add(transfer_s(bytes)));
-        needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s))
+        let needed_s = size.map(|bytes| limits.upload_timeout_min_s.saturating_add(transfer_s(bytes)));
+        needed_s.map_or(limits.upload_timeout_max_s, |needed| {
+            needed.min(limits.upload_timeout_max_s)
+        })
     }
 
     fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static) {

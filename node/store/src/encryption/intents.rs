@@ -162,7 +162,7 @@ impl EncryptionKeys {
             if let Some(stored) = entries::get(&self.coordinator, KIND, &slot).await?
                 && parse(&stored.text)? == intent
             {
-                entries::swap(&self.coordinator, KIND, &slot, Some(stored.made_by), None).await?;
+                entries::swap(&self.coordinator, KIND, &slot, Some(stored.written_by), None).await?;
             }
             Ok(())
         });
@@ -205,8 +205,8 @@ impl EncryptionKeys {
         let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
         match coordinator.inquire(row, version, until_us).await {
             Finding::Dead(_) => Ok(()),
-            Finding::Unreached if deleted_with_bucket(coordinator, row, version).await.is_some() => Ok(()),
-            Finding::Alive(_) | Finding::Unreached => Err(StoreError::Unavailable(
+            Finding::NoQuorum if deleted_with_bucket(coordinator, row, version).await.is_some() => Ok(()),
+            Finding::Alive(_) | Finding::NoQuorum => Err(StoreError::Unavailable(
                 "too few replicas responded for an object that was written with this key".to_owned(),
             )),
         }

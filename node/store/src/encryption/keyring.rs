@@ -271,7 +271,7 @@ impl EncryptionKeys {
     pub async fn rotate(&self, name: &str) -> Result<SecretSummary, SecretError> {
         let (mut document, expected_op) = match self.read_document(name).await? {
             Some((document, _)) if document.is_being_deleted => return Err(SecretError::BeingDeleted(name.to_owned())),
-            Some((document, stored)) => (document, Some(stored.made_by)),
+            Some((document, stored)) => (document, Some(stored.written_by)),
             None if name == DEFAULT_KEY => (Document::default(), None),
             None => return Err(SecretError::NoSuchKey(name.to_owned())),
         };
@@ -305,7 +305,7 @@ impl EncryptionKeys {
                     // This wait lets the cached copies of the key expire, so that no node encrypts with it once a new
                     // key can take its name. It also lets the writes in progress end instead of being fenced.
                     let limits = &self.coordinator.limits;
-                    let in_use_ms = limits.control_cache_ms.saturating_add(limits.request_deadline_ms);
+                    let in_use_ms = limits.metadata_cache_ttl_ms.saturating_add(limits.request_deadline_ms);
                     self.coordinator.env.clock.sleep(Duration::from_millis(in_use_ms)).await;
                 }
                 DeletionStep::ListIntents => intents = self.list_intents(name).await?,
@@ -330,7 +330,7 @@ impl EncryptionKeys {
         match self.read_document(name).await? {
             Some((mut document, stored)) if document.is_being_deleted => {
                 document.is_being_deleted = false;
-                self.replace_entry(name, Some(stored.made_by), Some(to_json(&document)))
+                self.replace_entry(name, Some(stored.written_by), Some(to_json(&document)))
                     .await
             }
             Some(_) | None => Ok(()),
@@ -344,10 +344,10 @@ impl EncryptionKeys {
         if !document.is_being_deleted {
             document.is_being_deleted = true;
             let text = Some(to_json(&document));
-            self.replace_entry(name, Some(stored.made_by), text).await?;
+            self.replace_entry(name, Some(stored.written_by), text).await?;
         }
         match self.read_document(name).await?.ok_or_else(no_such_key)? {
-            (reread, stored) if reread == document => Ok(stored.made_by),
+            (reread, stored) if reread == document => Ok(stored.written_by),
             _ => Err(SecretError::ChangedMeanwhile(name.to_owned())),
         }
     }

@@ -91,7 +91,7 @@ impl Notifier {
             return Ok(ChangeGuard::none());
         }
         let event = Event {
-            happened: event_type,
+            event_type,
             time_ms: self.coordinator.now_ms(),
             bucket: bucket.name.to_string(),
             owner: bucket.owner.0.clone(),
@@ -140,7 +140,7 @@ impl Notifier {
     async fn resolve_event(&self, queue: &Queue, event_number: u64, mut pending_change: ChangeIntent) {
         let Change { bucket, op, event, .. } = &pending_change.change;
         if pending_change.change.version.is_some()
-            || matches!(event.happened, EventType::Annotated | EventType::Unannotated)
+            || matches!(event.event_type, EventType::Annotated | EventType::Unannotated)
         {
             // The object's row does not show whether this change took effect, so deliver the event.
             let start_stamp = Stamp::new(event.time_ms.saturating_mul(1000), 0);
@@ -168,12 +168,15 @@ impl Notifier {
 
     /// Reads the row that records the last write to a key.
     async fn read_current(&self, index: BucketIndex, key: &str) -> Result<Found, ClusterError> {
-        let object = self.coordinator.read_row(&index.object_named(key), Fetch::Head).await?;
+        let object = self
+            .coordinator
+            .read_row(&index.object_named(key), Fetch::Metadata)
+            .await?;
         if !object.gate.is_versioned() {
             return Ok(object);
         }
         let current = Target::of(index.versioned_named(key).row(RowId::Current));
-        let current = self.coordinator.read_row(&current, Fetch::Head).await?;
+        let current = self.coordinator.read_row(&current, Fetch::Metadata).await?;
         Ok(if current.accepted.is_some() { current } else { object })
     }
 }

@@ -93,7 +93,7 @@ impl UploadExpiry {
         let progress = self.coordinator.progress(Job::UploadExpiry);
         let mut runner = Runner::removing(&self.coordinator, Job::UploadExpiry);
         runner
-            .after(Duration::from_millis(self.coordinator.limits.collect_pause_ms))
+            .after(Duration::from_millis(self.coordinator.limits.gc_interval_ms))
             .await;
         // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
         // so that an idle disk can spin down.

@@ -3,7 +3,7 @@
 //!
 //! A *grant* is the permission that an access key has in a bucket without any policy or ACL ([`crate::bucket::Grant`]).
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 mod errors;
 mod global;
@@ -485,5 +485,5 @@ pub(crate) fn is_missing(error: &StoreError) -> bool {
 }
 
 fn object_subject(info: &ObjectInfo) -> Subject<'_> {
-    Subject::Object(info.metadata.beside.get(ACL).map(String::as_str))
+    Subject::Object(info.metadata.internal.get(ACL).map(String::as_str))
 }

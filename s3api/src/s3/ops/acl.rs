@@ -84,7 +84,7 @@ const GRANT: Schema = schema::group(
     ],
 );
 
-/// The entry of the internal metadata ([`Metadata::beside`]) that stores the ACL in these headers, if one is needed.
+/// The entry of the internal metadata ([`Metadata::internal`]) that stores the ACL in these headers, if one is needed.
 pub(crate) fn metadata_entry(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let text = parse_headers(headers)?.as_ref().and_then(stored_text);
     Ok(text.into_iter().map(|text| (ACL.to_owned(), text)).collect())
@@ -103,7 +103,7 @@ pub(super) fn record_owner(request: &S3Request, bucket: &BucketInfo, metadata: &
         Caller::Key(writer) if *writer != bucket.owner && !belongs_to_bucket_owner => {
             let user = request.identity.as_ref().and_then(|identity| identity.user_id());
             acl.owner = Some(user.unwrap_or_else(|| writer.clone()));
-            metadata.beside.insert(ACL.to_owned(), acl.to_text());
+            metadata.internal.insert(ACL.to_owned(), acl.to_text());
         }
         Caller::Key(_) | Caller::Anonymous => {}
     }
@@ -241,7 +241,7 @@ pub(crate) async fn handle(
         None => None,
     };
     let stored = match &object {
-        Some(info) => info.metadata.beside.get(ACL).cloned(),
+        Some(info) => info.metadata.internal.get(ACL).cloned(),
         None => settings.get(Setting::Acl).map(str::to_owned),
     };
     let respond = |response| object.iter().fold(response, with_version);

@@ -1,6 +1,6 @@
 //! CopyObject and UploadPartCopy.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::future::ready;
 use std::pin::pin;
@@ -284,7 +284,7 @@ fn copy_metadata(request: &S3Request, source: &ObjectInfo, onto_itself: bool) ->
             website_redirect_location: requested.website_redirect_location,
             storage_class: requested.storage_class,
             // The ACL, the lock and the version ID are never copied.
-            beside: requested.beside,
+            internal: requested.internal,
             ..source.metadata.clone()
         }),
         Some(other) => Err(S3Error::argument(

@@ -38,7 +38,7 @@ pub(super) async fn apply_time(
         let message = "Only an operator key can set the modification time of an object.";
         return Err(S3Error::with(Code::AccessDenied, message));
     }
-    metadata.beside.insert(LAST_MODIFIED.to_owned(), time_ms.to_string());
+    metadata.internal.insert(LAST_MODIFIED.to_owned(), time_ms.to_string());
     Ok(true)
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn inspect_object(
     (key, info): (&ObjectKey, &ObjectInfo),
     response: S3Response,
 ) -> S3Response {
-    let has_acl = info.metadata.beside.contains_key(ACL) || !authorizer.may_read("GetObjectAcl", key, info);
+    let has_acl = info.metadata.internal.contains_key(ACL) || !authorizer.may_read("GetObjectAcl", key, info);
     let version = VersionId::from_metadata(&info.metadata);
     let address = ObjectAddress {
         bucket: &authorizer.bucket,

@@ -38,11 +38,11 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
         website_redirect_location: redirect,
         storage_class: storage_class(headers)?,
         user,
-        beside: parse_acl_and_tags(headers)?,
+        internal: parse_acl_and_tags(headers)?,
     })
 }
 
-/// The ACL and the tags of a new object, as entries of the internal metadata ([`Metadata::beside`]).
+/// The ACL and the tags of a new object, as entries of the internal metadata ([`Metadata::internal`]).
 fn parse_acl_and_tags(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let mut stored = acl::metadata_entry(headers)?;
     stored.append(&mut tagging::metadata_entry(headers)?);
@@ -153,7 +153,7 @@ mod tests {
                 website_redirect_location: Some(format!("/{text}")),
                 storage_class: Some("GLACIER_IR".to_owned()),
                 user: [(name, text.clone())].into(),
-                beside: Default::default(),
+                internal: Default::default(),
             };
             let sent_headers = to_headers(&stored);
             let sent_headers = sent_headers.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));

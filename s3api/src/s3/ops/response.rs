@@ -1,6 +1,6 @@
 //! Elements and headers that several responses share.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use hyper::header::HeaderName;
 
@@ -15,7 +15,7 @@ use crate::object::version::{VERSION_ID, VersionId};
 pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Response {
     response.opt_header(
         const { HeaderName::from_static(VERSION_ID) },
-        info.metadata.beside.get(VERSION_ID),
+        info.metadata.internal.get(VERSION_ID),
     )
 }
 

@@ -26,7 +26,7 @@ use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, TAG, Ta
 const DIRECTIVE: &str = "x-amz-tagging-directive";
 const TAGGING: Schema = group("Tagging", &[group("TagSet", &[TAG.repeated()]).required()]);
 
-/// The entry of the internal metadata ([`Metadata::beside`]) that stores the tags in these headers, if there are any.
+/// The entry of the internal metadata ([`Metadata::internal`]) that stores the tags in these headers, if there are any.
 pub(crate) fn metadata_entry(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let Some(text) = headers::text(headers, HEADER)? else {
         return Ok(BTreeMap::new());
@@ -54,12 +54,12 @@ pub(crate) fn are_copied(headers: &HeaderMap) -> Result<bool, S3Error> {
 
 /// The metadata of a copy, with its tags.
 pub(crate) fn apply_to_copy(headers: &HeaderMap, source: &Metadata, mut copy: Metadata) -> Result<Metadata, S3Error> {
-    copy.beside.remove(HEADER);
+    copy.internal.remove(HEADER);
     let mut tags = match are_copied(headers)? {
         true => to_metadata_entry(&Tags::from_metadata(source)),
         false => metadata_entry(headers)?,
     };
-    copy.beside.append(&mut tags);
+    copy.internal.append(&mut tags);
     Ok(copy)
 }
 

@@ -53,7 +53,7 @@ impl Event {
         metadata: Option<&ObjectMetadata>,
         version: Option<&VersionId>,
     ) -> String {
-        let event_type = self.happened;
+        let event_type = self.event_type;
         let mut object = json!({ "key": encode_key(&self.key), "sequencer": self.sequencer });
         if let Some(version) = version {
             object["versionId"] = Value::from(version.as_str());

@@ -69,7 +69,8 @@ pub enum EventType {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The type of the event.
-    pub happened: EventType,
+    #[serde(rename = "happened")]
+    pub event_type: EventType,
     /// Milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The name of the bucket.

@@ -71,7 +71,7 @@ fn unsupported_targets_events_and_filters_are_rejected() {
 #[test]
 fn message_has_the_fields_of_aws_and_minio() {
     let event = Event {
-        happened: EventType::Put,
+        event_type: EventType::Put,
         time_ms: 1_766_579_696_007,
         bucket: "photos".to_owned(),
         owner: "OWNER".to_owned(),
@@ -98,7 +98,7 @@ fn message_has_the_fields_of_aws_and_minio() {
     let metadata = ObjectMetadata::from(crate::object::Metadata {
         content_type: Some("image/png".to_owned()),
         user: [("photo-album".to_owned(), "7 \"ü\"".to_owned())].into(),
-        beside: [("x-amz-tagging".to_owned(), "private=yes".to_owned())].into(),
+        internal: [("x-amz-tagging".to_owned(), "private=yes".to_owned())].into(),
         ..Default::default()
     });
     let message = event.message("rule", "us-east-1", Some(&metadata), None);

@@ -1,6 +1,6 @@
 //! Annotations: reads, writes, listings, copies and encryption, and their removal with the object.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use trellis_s3api::body::Body;
 use trellis_s3api::encryption::{DEFAULT_KEY, Method, Scheme, Seal};
@@ -282,7 +282,7 @@ async fn encrypted(fixture: Fixture<'_>) -> CaseResult {
     let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
     let mut put = PutObject::default();
     let (seal, body_key) = Seal::new(store, Scheme::Ctr, Method::Cluster, &wrapping_key);
-    put.metadata.beside = seal.to_internal_metadata();
+    put.metadata.internal = seal.to_internal_metadata();
     let body = Body::from_bytes("hello").encrypted(Some(&body_key));
     check_ok(
         "write",

@@ -1,6 +1,6 @@
 //! Encrypted objects are stored as ciphertext, and can be read and copied with their key.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Range;
 
@@ -42,7 +42,7 @@ impl Fixture<'_> {
         let cluster_key = check_ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
         let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
         let (seal, key) = Seal::new(self.store, scheme, Method::Cluster, &wrapping_key);
-        metadata.beside = seal.to_internal_metadata();
+        metadata.internal = seal.to_internal_metadata();
         Ok(key)
     }
 

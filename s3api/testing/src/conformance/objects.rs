@@ -1,6 +1,6 @@
 //! Full and ranged reads return the bytes that were written, and a write with an invalid body changes nothing.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Bound;
 
@@ -80,7 +80,7 @@ async fn metadata(fixture: Fixture<'_>) -> CaseResult {
         user: [("colour", "gr\u{fc}n"), ("empty", "")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into(),
-        beside: [("x-amz-tagging".to_owned(), "a=1&b=%20".to_owned())].into(),
+        internal: [("x-amz-tagging".to_owned(), "a=1&b=%20".to_owned())].into(),
     };
     let put = PutObject {
         metadata: metadata.clone(),
@@ -123,7 +123,7 @@ async fn attached_metadata(fixture: Fixture<'_>) -> CaseResult {
         let changed = check_ok("change", change("a", tags(Some("a=1"))).await)?;
         check_eq(
             "the tags",
-            changed.metadata.beside.get("x-amz-tagging").map(String::as_str),
+            changed.metadata.internal.get("x-amz-tagging").map(String::as_str),
             Some("a=1"),
         )?;
         check_eq(

@@ -1,6 +1,6 @@
 //! Versions, null versions and delete markers.
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Bound;
 
@@ -386,7 +386,7 @@ async fn tags_annotations_and_restore(fixture: Fixture<'_>) -> CaseResult {
             .await,
     )?;
     let current = check_ok("head", store.head_object(HeadObject::current(bucket, key)).await.result)?;
-    check_eq("tags of the current version", current.metadata.beside.get(TAGS), None)?;
+    check_eq("tags of the current version", current.metadata.internal.get(TAGS), None)?;
     let current_annotations = check_ok(
         "list annotations",
         store
@@ -411,8 +411,8 @@ async fn tags_annotations_and_restore(fixture: Fixture<'_>) -> CaseResult {
         .await?;
     check_eq(
         "restored tags",
-        restored.metadata.beside.get(TAGS),
-        tagged.metadata.beside.get(TAGS),
+        restored.metadata.internal.get(TAGS),
+        tagged.metadata.internal.get(TAGS),
     )?;
     check_eq("restored ETag", &restored.etag, &tagged.etag)?;
 

@@ -1,6 +1,6 @@
 //! The [`ObjectStore`] implementation of [`MemoryStore`].
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;

@@ -52,7 +52,7 @@ async fn a_copy_onto_itself_must_change_something() {
 /// A server that starts its response to a slow operation after 20 ms, and has an object to copy.
 async fn server_with_early_responses() -> Server {
     let config = S3ServerConfig {
-        early_answer_ms: 20,
+        early_response_ms: 20,
         ..S3ServerConfig::default()
     };
     let server = Server::start_with(config).await;

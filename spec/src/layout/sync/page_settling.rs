@@ -77,7 +77,7 @@ impl<K: Ord + Clone> PageSettling<K> {
                 .settled
                 .get(key)
                 .is_some_and(|settled_above| settled_above >= above);
-            step = on_input(match is_settled || R::lacks(Flaw::UnreportedRowSettled) {
+            step = on_input(match is_settled || R::has_flaw(Flaw::UnreportedRowSettled) {
                 true => SyncInput::Rerouted,
                 false => SyncInput::SetAside,
             });
@@ -129,7 +129,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 
     /// The quorum that settles the row can exclude the source with the highest promise, so no rejection would report it.
     pub(super) fn start_row(&self) -> SyncStep<K, V> {
-        let row = self.row.as_ref().filter(|_| !R::lacks(Flaw::RowSettledBelowPromise));
+        let row = self.row.as_ref().filter(|_| !R::has_flaw(Flaw::RowSettledBelowPromise));
         SyncStep::Again {
             above: row.map_or(Stamp::ZERO, |row| row.above),
         }
@@ -140,7 +140,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             row.is_finished = true;
         }
         let announcement = self.sources.announcement();
-        let version = match R::lacks(Flaw::RowSyncAnnounced) {
+        let version = match R::has_flaw(Flaw::RowSyncAnnounced) {
             true => announcement.version,
             false => LayoutVersion::default(),
         };

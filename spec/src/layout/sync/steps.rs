@@ -23,8 +23,8 @@ pub enum SyncStep<K, V, D = Synced> {
         /// The first key, or `None` for the start of the partition.
         from: Option<K>,
     },
-    /// Durably raise the node's floor to at least this stamp, and then call [`Sync::on_raised`]. From then on, the node
-    /// is open ([`is_open`]).
+    /// Durably raise the node's watermark to at least this stamp, and then call [`Sync::on_raised`]. From then on, the
+    /// node is open ([`is_open`]).
     Raise(Stamp),
     /// Durably store these rows with [`Cell::copy`](crate::register::Cell::copy), and then call [`Sync::on_copied`].
     Copy(Vec<(K, Accepted<V>)>),
@@ -58,7 +58,7 @@ pub enum SyncInput<K, V> {
     Start,
     /// A source's reply to the pull of this round.
     Pulled(u32, NodeId, Pulled<K, V>),
-    /// The node has raised its floor.
+    /// The node has raised its watermark.
     Raised,
     /// The node has copied the rows, except for these, which it rejected because it has promised the given stamps.
     Copied(Vec<(K, Stamp)>),
@@ -67,7 +67,7 @@ pub enum SyncInput<K, V> {
     /// A replica's reply to the settling request of this round.
     Reply(u32, NodeId, Reply<V>),
     /// The straggler timeout expired.
-    Patience,
+    StragglerTimeout,
     /// The state of the bucket of the row that is being settled.
     Gated(GatedRow),
     /// The row that is being settled has been handled by a [`PageSettling`](super::PageSettling), or through its shard

@@ -180,7 +180,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 (false, true) => Vote::No,
                 (false, false) => Vote::Open,
             };
-            let quorum_reduction = usize::from(R::lacks(Flaw::ConsistentMinorityDecides));
+            let quorum_reduction = usize::from(R::has_flaw(Flaw::ConsistentMinorityDecides));
             match self.sets.verdict_short_of(quorum_reduction, vote) {
                 Verdict::Reached if is_consistent(group.values().copied().collect()) => {
                     return Subset::Consistent(group.into_keys().collect());

@@ -214,11 +214,11 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             Command::PutIf(..) => self.propose(),
             Command::PutNullIf(..) => self.reserve_null(),
             Command::Get(fetch) => self.read(RowId::Current, fetch, ReadGoal::Current),
-            Command::GetVersion(VersionId::Null, _) if !R::lacks(Flaw::NullVersionReadAlone) => self.scan(),
+            Command::GetVersion(VersionId::Null, _) if !R::has_flaw(Flaw::NullVersionReadAlone) => self.scan(),
             Command::GetVersion(id, fetch) => self.read(RowId::Version(id), fetch, ReadGoal::Version),
             Command::DeleteVersion(id, bypass) => self.update(RowId::Version(id), UpdateKind::Delete(bypass, None)),
             Command::DeleteVersionIf(id, bypass, condition) => {
-                let condition = (!R::lacks(Flaw::DeletionIgnoresCondition)).then_some(condition);
+                let condition = (!R::has_flaw(Flaw::DeletionIgnoresCondition)).then_some(condition);
                 self.update(RowId::Version(id), UpdateKind::Delete(bypass, condition))
             }
             Command::Amend(id, change) => self.update(RowId::Version(id), UpdateKind::Amend(change)),
@@ -387,7 +387,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Machine<Input<P>> for Operation<P, C, 
             Input::Start(stamp) | Input::Stamp(stamp) => self.on_stamp(stamp),
             Input::Response(round, from, response) => self.on_response(round, from, response),
             Input::Timeout if matches!(self.phase, Phase::Scanning(_)) => self.compare_snapshots(true),
-            Input::Timeout => self.drive(register::Input::Patience),
+            Input::Timeout => self.drive(register::Input::StragglerTimeout),
             Input::View(sets) => {
                 self.sets = sets.clone();
                 self.discard_tasks();
@@ -397,7 +397,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Machine<Input<P>> for Operation<P, C, 
                 }
                 // A repair must not continue under the new view. Like the write-back of a read, it can carry a version
                 // that only the previous quorum had.
-                if self.is_repairing() && !R::lacks(Flaw::WriteBackFollowsMove) {
+                if self.is_repairing() && !R::has_flaw(Flaw::WriteBackFollowsMove) {
                     self.repairs.clear();
                     return self.scan();
                 }

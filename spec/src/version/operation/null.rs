@@ -20,7 +20,7 @@ use crate::version::row::{RowId, Version, VersionId, ballot_of};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn reserve_null(&mut self) -> Step<P> {
-        match R::lacks(Flaw::NullRowNotReserved) {
+        match R::has_flaw(Flaw::NullRowNotReserved) {
             true => self.propose(),
             false => self.update(RowId::Version(VersionId::Null), UpdateKind::Reserve),
         }
@@ -73,7 +73,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 Content::Value(version) => version.stamp < stamp,
                 Content::Tombstone => row.base.is_some_and(|base| base < stamp),
             };
-            (row.ballot > stamp && precedes) || R::lacks(Flaw::ActivatedNullRepeated)
+            (row.ballot > stamp && precedes) || R::has_flaw(Flaw::ActivatedNullRepeated)
         };
         if self.chosen_null.zip(row).is_some_and(is_void) {
             (self.proposal, self.chosen_null) = (None, None);

@@ -44,7 +44,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let row = match outcome {
             ReadOutcome::Found(row) => row,
             ReadOutcome::Gated => return Step::Done(Outcome::Gated),
-            ReadOutcome::Unreached => return Step::Done(self.outcome_at_deadline()),
+            ReadOutcome::NoQuorum => return Step::Done(self.outcome_at_deadline()),
         };
         let Phase::Reading(_, goal, _) = core::mem::replace(&mut self.phase, Phase::Starting) else {
             return Step::Wait;

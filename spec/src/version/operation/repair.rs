@@ -187,7 +187,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// current row accepts afterwards is ordered after that version.
     pub(super) fn set_current(&mut self, expected: Stamp, newest: Option<Version<P>>) -> Step<P> {
         let above = match &newest {
-            Some(version) if !R::lacks(Flaw::CurrentRowBelowVersion) => expected.max(version.stamp),
+            Some(version) if !R::has_flaw(Flaw::CurrentRowBelowVersion) => expected.max(version.stamp),
             Some(_) | None => expected,
         };
         self.update_above(above, RowId::Current, UpdateKind::SetCurrent(expected, newest))

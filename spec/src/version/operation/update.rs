@@ -18,7 +18,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn update(&mut self, row: RowId, kind: UpdateKind<P, C>) -> Step<P> {
         // A conditional PUT that is ordered before this update may have written its null version to only a minority.
         let is_null = row == RowId::Version(VersionId::Null);
-        let settles_refusals = is_null && kind.is_from_client() && !R::lacks(Flaw::NullRefusalUnsettled);
+        let settles_refusals = is_null && kind.is_from_client() && !R::has_flaw(Flaw::NullRefusalUnsettled);
         let change = Update {
             kind,
             clause: self.clause,
@@ -38,7 +38,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     }
 
     pub(super) fn retract(&mut self, attempt: Stamp) -> Step<P> {
-        let kind = match R::lacks(Flaw::StoredAttemptRetracted) {
+        let kind = match R::has_flaw(Flaw::StoredAttemptRetracted) {
             true => UpdateKind::Overwrite(Content::Tombstone),
             false => UpdateKind::Retract,
         };
@@ -58,7 +58,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         clock_ms: u64,
     ) -> Option<Step<P>> {
         let earlier_ms = self.evidence.clock_ms.unwrap_or(clock_ms);
-        self.evidence.clock_ms = Some(match R::lacks(Flaw::LockUsesLatestClock) {
+        self.evidence.clock_ms = Some(match R::has_flaw(Flaw::LockUsesLatestClock) {
             true => earlier_ms.max(clock_ms),
             false => earlier_ms.min(clock_ms),
         });
@@ -103,10 +103,10 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             ConditionalOutcome::Written(row) => (Some(row), true),
             ConditionalOutcome::Refused(row) => (row, false),
             ConditionalOutcome::Gated => return Step::Done(Outcome::Gated),
-            ConditionalOutcome::Unknown | ConditionalOutcome::Unreached if is_final => {
+            ConditionalOutcome::Unknown | ConditionalOutcome::NoQuorum if is_final => {
                 return Step::Done(Outcome::Unknown);
             }
-            ConditionalOutcome::Unknown | ConditionalOutcome::Unreached => return self.on_activated(None),
+            ConditionalOutcome::Unknown | ConditionalOutcome::NoQuorum => return self.on_activated(None),
         };
         Step::Done(match (kind, live_head(row.as_ref())) {
             (UpdateKind::Reserve, _) => return self.on_null_reserved(row.as_ref()),

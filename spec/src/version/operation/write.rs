@@ -18,7 +18,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn put(&mut self, new: &NewVersion<P>, is_null: bool) -> Step<P> {
         let mut stamp = self.stamp;
         if let Phase::Writing(previous, _) = self.phase {
-            if R::lacks(Flaw::RetryKeepsVersionId) {
+            if R::has_flaw(Flaw::RetryKeepsVersionId) {
                 stamp = previous;
             } else if !is_null {
                 self.rejected.push(previous);
@@ -58,7 +58,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             condition,
             is_null: matches!(self.command, Command::PutNullIf(..)),
             stamp: self.stamp,
-            state: match R::lacks(Flaw::ProposedVersionIsLive) {
+            state: match R::has_flaw(Flaw::ProposedVersionIsLive) {
                 true => State::Live,
                 false => State::Pending,
             },
@@ -77,18 +77,18 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let Some(proposal) = &mut self.proposal else {
             return Step::Wait;
         };
-        let is_blocked = (self.evidence.disagrees && !R::lacks(Flaw::ConditionIgnoresDisagreement))
-            || (self.evidence.ballots.len() > 1 && !R::lacks(Flaw::ConditionOnMinority))
+        let is_blocked = (self.evidence.disagrees && !R::has_flaw(Flaw::ConditionIgnoresDisagreement))
+            || (self.evidence.ballots.len() > 1 && !R::has_flaw(Flaw::ConditionOnMinority))
             || version_in(self.evidence.null.as_ref()).is_some();
         (proposal.change.stamp, proposal.change.is_blocked) = (self.stamp, is_blocked);
-        let is_first = proposal.on_deadline() == ConditionalOutcome::Unreached;
+        let is_first = proposal.on_deadline() == ConditionalOutcome::NoQuorum;
         let (is_null, step) = (proposal.change.is_null, proposal.on(input));
         let needs_agreement = match &step {
             register::Step::Ask(round_request) => match &round_request.request {
                 register::Request::Accept(new) if new.op != self.op => true,
                 // An earlier proposal may have been settled without its row, or its version may have been deleted
                 // since. The activation of a null version checks both on each replica.
-                register::Request::Accept(_) => is_first || !(is_null || R::lacks(Flaw::SettledProposalActivated)),
+                register::Request::Accept(_) => is_first || !(is_null || R::has_flaw(Flaw::SettledProposalActivated)),
                 register::Request::Read(_)
                 | register::Request::Write(_)
                 | register::Request::WriteBack(_)
@@ -124,7 +124,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             }
             ConditionalOutcome::Gated => Outcome::Gated,
             ConditionalOutcome::Unknown => Outcome::Unknown,
-            ConditionalOutcome::Unreached => Outcome::Unavailable,
+            ConditionalOutcome::NoQuorum => Outcome::Unavailable,
         })
     }
 
@@ -145,7 +145,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             round_request.request = register::Request::WriteBack(version.initial_row());
         }
         if let register::Step::Again { above } = step {
-            let kind = match R::lacks(Flaw::PurgedVersionRestored) {
+            let kind = match R::has_flaw(Flaw::PurgedVersionRestored) {
                 true => UpdateKind::Overwrite(Content::Value(version)),
                 false => UpdateKind::Activate,
             };

@@ -17,7 +17,7 @@ fn get_returns_the_amended_payload_and_the_changed_lock() {
             assert!(matches!(amended, Outcome::Amended(head) if name(&head) == new_name));
             assert_eq!(cluster.get(), Some(new_name));
             cluster.run(Command::ChangeLock(id, LockChange::LegalHold(has_hold)));
-            let found = cluster.run(Command::Get(Fetch::Head));
+            let found = cluster.run(Command::Get(Fetch::Metadata));
             assert!(matches!(found, Outcome::Found(Some(version)) if version.lock.legal_hold == has_hold));
             assert_eq!((cluster.get(), cluster.rounds), (Some(new_name), 1));
             let added = cluster.write(Command::PutIf(new_version("d"), ExpectName(Some(new_name))));
@@ -93,7 +93,7 @@ fn only_gets_and_unconditional_puts_report_a_chosen_ballot() {
     let chosen = id.stamp().map(|stamp| (RowId::Current, stamp));
     assert_eq!(cluster.chosen, chosen);
     assert_eq!((cluster.get(), cluster.chosen), (Some("a"), chosen));
-    cluster.run(Command::GetVersion(id, Fetch::Head));
+    cluster.run(Command::GetVersion(id, Fetch::Metadata));
     assert_eq!(cluster.chosen, None);
     cluster.write(Command::PutIf(new_version("b"), ExpectName(Some("a"))));
     assert_eq!(cluster.chosen, None);

@@ -59,7 +59,7 @@ pub(crate) async fn verify(world: &World) {
 fn is_full(world: &World, report: &Redundancy, wall_times_us: &[u64]) -> bool {
     let is_recent = |(node, wall_us): (usize, &u64)| match report.nodes.get(&world.cluster.id(node)) {
         Some(evidence) => {
-            let is_repaired = evidence.partitions == 0 || evidence.whole_until_us >= *wall_us;
+            let is_repaired = evidence.partitions == 0 || evidence.complete_until_us >= *wall_us;
             is_repaired && evidence.scrubbed_us.is_some_and(|scrubbed| scrubbed >= *wall_us)
         }
         None => false,

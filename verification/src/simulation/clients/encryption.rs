@@ -28,7 +28,7 @@ impl Encryption {
         let cluster_key = store.cluster_key(DEFAULT_KEY, None).await?;
         let cluster_key = cluster_key.ok_or_else(|| StoreError::Internal("there is no default key".to_owned()))?;
         let (seal, key) = Seal::new(store, Scheme::Gcm, Method::Cluster, &cluster_key);
-        metadata.beside.extend(seal.to_internal_metadata());
+        metadata.internal.extend(seal.to_internal_metadata());
         Ok(Some(key))
     }
 }
@@ -41,7 +41,7 @@ impl Session {
 
     /// Records the coverage of a download.
     pub(crate) fn record_download(&self, bucket: &BucketInfo, info: &ObjectInfo) {
-        if is_encrypted(&info.metadata.beside) {
+        if is_encrypted(&info.metadata.internal) {
             self.world.counters.count("an encrypted object was read");
             self.world.journal.record_use(Feature::Encryption, bucket);
         }

@@ -22,11 +22,15 @@ impl SimulatedCluster {
     pub(crate) fn set_mounted(&self, index: usize, is_mounted: bool) {
         self.block_disk(index).set_offline(!is_mounted);
         let report = DiskReport {
-            folder: "blocks".to_owned(),
+            directory: "blocks".to_owned(),
             holds: DiskContents::Blocks,
             size_bytes: None,
             free_bytes: None,
-            state: if is_mounted { DiskState::InUse } else { DiskState::Away },
+            state: if is_mounted {
+                DiskState::InUse
+            } else {
+                DiskState::Offline
+            },
             why: None,
         };
         self.report_disk(index, report);

@@ -61,7 +61,7 @@ impl SimulatedCluster {
                 OpenError::Locked { .. }
                 | OpenError::Newer { .. }
                 | OpenError::Older { .. }
-                | OpenError::BlockFolder(_) => "a node did not start",
+                | OpenError::BlockDirectory(_) => "a node did not start",
             });
             if self.has_decaying_files(index) && matches!(error, OpenError::Damaged { .. }) {
                 self.install_new_machine(index);

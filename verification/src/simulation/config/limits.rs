@@ -47,15 +47,15 @@ fn common_limits(sim: &SimHandle, flush: Duration) -> Limits {
         scan_max_bytes: *sim.pick(&[2 << 10, 512 << 10]),
         scan_deadline_ms: 3_000,
         scan_max_rows: *sim.pick(&[4, 1_000]),
-        control_cache_ms: *sim.pick(&[200, 2_000]),
+        metadata_cache_ttl_ms: *sim.pick(&[200, 2_000]),
         deletion_abandoned_ms: *sim.pick(&[1_000, 5_000]),
-        repair_pause_ms: *sim.pick(&[2_000, 60_000]),
-        scrub_pause_s: *sim.pick(&[2, 60]),
-        upload_valid_s: *sim.pick(&[20, DAY_S]),
-        upload_least_s: *sim.pick(&[10, 600]),
-        collect_pause_ms: *sim.pick(&[500, 60_000]),
-        collect_grace_ms: *sim.pick(&[1_000, 30_000]),
-        collect_steps_per_s: 10_000,
+        repair_interval_ms: *sim.pick(&[2_000, 60_000]),
+        scrub_interval_s: *sim.pick(&[2, 60]),
+        upload_timeout_max_s: *sim.pick(&[20, DAY_S]),
+        upload_timeout_min_s: *sim.pick(&[10, 600]),
+        gc_interval_ms: *sim.pick(&[500, 60_000]),
+        gc_grace_ms: *sim.pick(&[1_000, 30_000]),
+        gc_steps_per_s: 10_000,
         ..Limits::default()
     }
 }
@@ -72,14 +72,14 @@ fn adjust_to_pace(sim: &SimHandle, params: &Params, limits: &mut Limits) {
         // a delayed message arrives.
         Pace::Storm => {
             limits.block_deadline_ms = *sim.pick(&[400, 1_500, 3_000]) + flush_wait_ms(params.flush);
-            limits.sync_pause_ms = *sim.pick(&[50, 500]);
-            (limits.collect_pause_ms, limits.collect_grace_ms) = (*sim.pick(&[200, 2_000]), 1_000);
+            limits.sync_retry_delay_ms = *sim.pick(&[50, 500]);
+            (limits.gc_interval_ms, limits.gc_grace_ms) = (*sim.pick(&[200, 2_000]), 1_000);
         }
         Pace::Plenty => {
             limits.scan_max_bytes = *sim.pick(&[16 << 10, 512 << 10]);
             limits.scan_max_rows = *sim.pick(&[100, 1_000]);
         }
-        Pace::Uplinks => (limits.repair_pause_ms, limits.scrub_pause_s) = (10_000, 10),
+        Pace::Uplinks => (limits.repair_interval_ms, limits.scrub_interval_s) = (10_000, 10),
     }
 }
 
@@ -97,30 +97,30 @@ fn adjust_to_clocks(sim: &SimHandle, params: &Params, limits: &mut Limits) {
     if params.has(Feature::WrongClocks) {
         // The collectors run every second, but by the correct time no block is deleted during the faults, even from a
         // full disk.
-        (limits.upload_least_s, limits.upload_valid_s) = *sim.pick(&[(2, 20), (600, DAY_S)]);
-        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, DAY_S * 1000);
-        limits.collect_grace_full_ms = limits.collect_grace_ms;
+        (limits.upload_timeout_min_s, limits.upload_timeout_max_s) = *sim.pick(&[(2, 20), (600, DAY_S)]);
+        (limits.gc_interval_ms, limits.gc_grace_ms) = (1_000, DAY_S * 1000);
+        limits.gc_grace_full_ms = limits.gc_grace_ms;
         limits.tombstone_age_s = *sim.pick(&[5, 64]);
     }
 }
 
 fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
     if params.has(Feature::WrongClocks) || params.has(Feature::Snapshots) {
-        (limits.repair_pause_ms, limits.scrub_pause_s) = (10_000, 10);
+        (limits.repair_interval_ms, limits.scrub_interval_s) = (10_000, 10);
     }
     if params.workloads.versions {
         // Garbage collection keeps up with the clients.
-        (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
-        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
+        (limits.upload_timeout_min_s, limits.upload_timeout_max_s) = (5, 20);
+        (limits.gc_interval_ms, limits.gc_grace_ms) = (1_000, 1_000);
     }
     if params.has_shares() {
         // The conversion of blocks also polls at this interval.
-        limits.collect_pause_ms = limits.collect_pause_ms.min(2_000);
+        limits.gc_interval_ms = limits.gc_interval_ms.min(2_000);
     }
     if params.has(Feature::Shards) {
         // These intervals are short enough for several key ranges to move between shards during the faults.
         limits.shard_interval_ms = *sim.pick(&[250, 1_000]);
-        limits.sync_pause_ms = *sim.pick(&[50, 500]);
+        limits.sync_retry_delay_ms = *sim.pick(&[50, 500]);
         if sim.percent(40) {
             limits.shard_min_imbalance_bytes = *sim.pick(&[512, 2_048]);
         }
@@ -128,6 +128,6 @@ fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
     if params.local_reads.is_some_and(|reads| reads.has_outage) {
         // Offline reads also need a recent anti-entropy round on the partition of buckets and access keys. Only this
         // interval triggers one.
-        limits.repair_pause_ms = 2_000;
+        limits.repair_interval_ms = 2_000;
     }
 }

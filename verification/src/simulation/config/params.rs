@@ -202,7 +202,7 @@ impl Params {
         match setup.sabotage {
             Sabotage::FalseReports => {
                 // Frequent anti-entropy repair would fix the rows before any client noticed.
-                params.limits.repair_pause_ms = 600_000;
+                params.limits.repair_interval_ms = 600_000;
                 // A tombstone is only purged if no client overwrites it first.
                 params.limits.tombstone_age_s = 1;
                 params.key_period = Duration::from_millis(500);

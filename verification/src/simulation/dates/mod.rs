@@ -75,7 +75,7 @@ impl Dates {
             world.sim.sleep(WORKER_TIME).await;
         }
         self.canaries.verify().await;
-        let is_in_grace_period = world.sim.now() < Duration::from_millis(world.params.limits.collect_grace_ms);
+        let is_in_grace_period = world.sim.now() < Duration::from_millis(world.params.limits.gc_grace_ms);
         if is_in_grace_period && world.counters.get(BLOCK_DELETED) > 0 {
             fail_early_deletion(world, "a block, before its grace period ended");
         }

@@ -70,7 +70,7 @@ impl SlowPut {
     pub(super) async fn verify(&self, outcome: Response<()>) {
         let (world, bucket) = (&self.world, self.bucket.clone());
         let had_fault = world.cluster.outages().has_impaired_process(self.node, self.started);
-        let may_fail = had_fault || world.params.limits.upload_least_s < DEADLINE_MIN_S;
+        let may_fail = had_fault || world.params.limits.upload_timeout_min_s < DEADLINE_MIN_S;
         match outcome {
             Response::Received(Ok(())) => {}
             Response::Received(Err(error)) if !may_fail => {

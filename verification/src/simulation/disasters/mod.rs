@@ -109,13 +109,13 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
         scan_max_rows: *sim.pick(&[16, 1_001]),
         clock_skew_max_ms: 1_000,
         tombstone_age_s: *sim.pick(&[10, Limits::default().tombstone_age_s]),
-        repair_pause_ms: *sim.pick(&[10_000, 60_000]),
-        scrub_pause_s: *sim.pick(&[10, 600]),
-        upload_least_s: if is_prompt { 1 } else { 10 },
-        upload_valid_s: if is_prompt { 2 } else { 20 },
-        collect_pause_ms: if is_prompt { 500 } else { 4_000 },
-        collect_grace_ms: if is_prompt { 1 } else { 3_000 },
-        collect_steps_per_s: 10_000,
+        repair_interval_ms: *sim.pick(&[10_000, 60_000]),
+        scrub_interval_s: *sim.pick(&[10, 600]),
+        upload_timeout_min_s: if is_prompt { 1 } else { 10 },
+        upload_timeout_max_s: if is_prompt { 2 } else { 20 },
+        gc_interval_ms: if is_prompt { 500 } else { 4_000 },
+        gc_grace_ms: if is_prompt { 1 } else { 3_000 },
+        gc_steps_per_s: 10_000,
         ..Limits::default()
     };
 }
@@ -222,7 +222,7 @@ impl Disasters<'_> {
         world.cluster.network().heal();
         disks::lift_bandwidth_limits(world);
         if sim.decide(Choice::LateReturn, 50) {
-            sim.sleep(Duration::from_secs(world.params.limits.upload_valid_s) + CLEANUP_TIME / 2)
+            sim.sleep(Duration::from_secs(world.params.limits.upload_timeout_max_s) + CLEANUP_TIME / 2)
                 .await;
         }
         destroy_in(Phase::After);

@@ -66,7 +66,7 @@ pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
         Some(Ok(ElectionResult::Lost(_))) => "a layout lost its election",
         Some(Err(ElectError::Unfit(_))) => "a layout had to wait",
         Some(Err(
-            ElectError::Unreached
+            ElectError::NoQuorum
             | ElectError::Unknown
             | ElectError::Fenced(_)
             | ElectError::Changed

@@ -97,8 +97,8 @@ pub(in crate::simulation) fn adjust(params: &mut Params, number: u64) {
     super::adjust(params);
     (params.nodes, params.clocks) = (select(number).1.len(), ClockSkew::None);
     let limits = &mut params.limits;
-    (limits.repair_pause_ms, limits.collect_pause_ms) = (600_000, 600_000);
-    (limits.scrub_pause_s, limits.tombstone_age_s) = (3_600, 3_600);
+    (limits.repair_interval_ms, limits.gc_interval_ms) = (600_000, 600_000);
+    (limits.scrub_interval_s, limits.tombstone_age_s) = (3_600, 3_600);
 }
 
 pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()> {

@@ -47,7 +47,7 @@ pub(super) fn adjust(params: &mut Params) {
 /// The report of a data disk.
 pub(super) fn disk(state: DiskState, free_percent: u64) -> DiskReport {
     DiskReport {
-        folder: "data".to_owned(),
+        directory: "data".to_owned(),
         holds: DiskContents::Data,
         size_bytes: Some(DISK_BYTES),
         free_bytes: Some(DISK_BYTES / 100 * free_percent),

@@ -48,7 +48,7 @@ impl Subject {
             Subject::NextLayout => {
                 let kind = RequestKind::of(&elector_request(message)?);
                 let row = Some(NEXT_LAYOUT);
-                Some((RequestSummary { row, deed: kind }, View::default()))
+                Some((RequestSummary { row, kind }, View::default()))
             }
         }
     }
@@ -113,13 +113,13 @@ impl Rows {
                 let row = *self.by_key.get(&key)?;
                 let request = RequestSummary {
                     row: Some(row),
-                    deed: RequestKind::of(&request),
+                    kind: RequestKind::of(&request),
                 };
                 // A node reads the bucket's row before it starts or decides a deletion. The model has no such read, so
                 // the request passes.
                 let is_lookup = row.0 >= self.object_count
                     && matches!(
-                        request.deed,
+                        request.kind,
                         RequestKind::Read | RequestKind::WriteBack | RequestKind::Settle
                     );
                 (!is_lookup).then_some(request)
@@ -127,12 +127,12 @@ impl Rows {
             Call::Scan { from, .. } | Call::Summarize { from, .. } if from.starts_with(&self.object_prefix) => {
                 Some(RequestSummary {
                     row: None,
-                    deed: RequestKind::Scan,
+                    kind: RequestKind::Scan,
                 })
             }
             Call::Pull { .. } if partition == self.partition => Some(RequestSummary {
                 row: None,
-                deed: RequestKind::Pull,
+                kind: RequestKind::Pull,
             }),
             Call::StoreBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Keep),
             Call::ReferBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Refer),
@@ -155,7 +155,7 @@ impl Rows {
 
     fn summarise_block_request(&self, block: BlockName, kind: RequestKind) -> Option<RequestSummary> {
         let is_match = self.block.is_some_and(|(name, _)| name == block);
-        is_match.then_some(RequestSummary { row: None, deed: kind })
+        is_match.then_some(RequestSummary { row: None, kind })
     }
 
     fn reply(&self, request: RequestSummary, response: &Message) -> Option<ReplySummary> {
@@ -217,5 +217,5 @@ pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
 /// Describes a request.
 pub(crate) fn describe_request(request: RequestSummary) -> String {
     let row = request.row.map_or_else(String::new, |row| format!(" of row {}", row.0));
-    format!("{:?}{row}", request.deed).to_lowercase()
+    format!("{:?}{row}", request.kind).to_lowercase()
 }

@@ -100,7 +100,7 @@ impl<'a> Lasting<'a> {
     }
 
     fn admission(&self, node: usize) -> Option<WriteAdmission> {
-        self.world.cluster.row_store(node).map(|rows| rows.taking())
+        self.world.cluster.row_store(node).map(|rows| rows.write_admission())
     }
 
     fn full_node(&self) -> Option<usize> {
@@ -289,7 +289,7 @@ impl<'a> Lasting<'a> {
                 if self.small.len() > 1 {
                     world
                         .sim
-                        .sleep(Duration::from_millis(world.params.limits.repair_pause_ms))
+                        .sleep(Duration::from_millis(world.params.limits.repair_interval_ms))
                         .await;
                     self.workload.delete(is_unwanted).await?;
                 }

@@ -145,15 +145,15 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
         scan_max_rows: *sim.pick(&[16, 1_001]),
         clock_skew_max_ms: 1_000,
         tombstone_age_s: *sim.pick(&[10, Limits::default().tombstone_age_s]),
-        repair_pause_ms: 30_000,
+        repair_interval_ms: 30_000,
         // The collector sweeps at this interval too, and its reads would count as traffic.
-        scrub_pause_s: if plan.checks_traffic { 86_400 } else { 30 },
-        upload_least_s: 10,
-        upload_valid_s: 20,
-        collect_pause_ms: 10_000,
-        collect_grace_ms: 5_000,
-        collect_grace_full_ms: 1_000,
-        collect_steps_per_s: 10_000,
+        scrub_interval_s: if plan.checks_traffic { 86_400 } else { 30 },
+        upload_timeout_min_s: 10,
+        upload_timeout_max_s: 20,
+        gc_interval_ms: 10_000,
+        gc_grace_ms: 5_000,
+        gc_grace_full_ms: 1_000,
+        gc_steps_per_s: 10_000,
         ..Limits::default()
     };
 }

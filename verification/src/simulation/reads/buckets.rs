@@ -131,7 +131,7 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
         buckets.push(bucket);
     }
     // The staleness bounds apply once no node has older settings in its cache.
-    let cache_ttl = Duration::from_millis(world.params.limits.control_cache_ms);
+    let cache_ttl = Duration::from_millis(world.params.limits.metadata_cache_ttl_ms);
     world.sim.sleep(cache_ttl).await;
     buckets
 }

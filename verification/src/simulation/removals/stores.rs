@@ -58,8 +58,8 @@ impl Rows for WatchedRows {
         self.rows.durable_so_far()
     }
 
-    fn taking(&self) -> WriteAdmission {
-        self.rows.taking()
+    fn write_admission(&self) -> WriteAdmission {
+        self.rows.write_admission()
     }
 
     fn fault(&self) -> Option<StorageFault> {
@@ -168,7 +168,7 @@ impl Blocks for WatchedBlocks {
         self.blocks.accepts_blocks()
     }
 
-    fn is_disk_away(&self) -> bool {
-        self.blocks.is_disk_away()
+    fn is_disk_offline(&self) -> bool {
+        self.blocks.is_disk_offline()
     }
 }

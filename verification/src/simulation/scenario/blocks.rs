@@ -264,7 +264,7 @@ impl Replay<'_> {
     pub(super) async fn take_block_step(&mut self, action: BlockAction) -> Result<(), String> {
         let store_request = RequestSummary {
             row: None,
-            deed: RequestKind::Keep,
+            kind: RequestKind::Keep,
         };
         match action {
             BlockAction::Inquire(op) => self.harness.inquire(op),
@@ -288,7 +288,7 @@ impl Replay<'_> {
     async fn fetch(&self, node: u8) -> Result<(), String> {
         let request = RequestSummary {
             row: None,
-            deed: RequestKind::Fetch,
+            kind: RequestKind::Fetch,
         };
         let (interceptor, mut waited) = (&self.harness.interceptor, Duration::ZERO);
         loop {

@@ -97,7 +97,7 @@ impl Inquiry {
                 Outcome::NotFound
             }
             Ok(Finding::Alive(_)) => Outcome::Found { value: self.etag },
-            Ok(Finding::Unreached) | Err(_) => unknown("the inquiry has no result"),
+            Ok(Finding::NoQuorum) | Err(_) => unknown("the inquiry has no result"),
         }
     }
 }

@@ -81,7 +81,7 @@ enum Progress {
 impl Harness {
     /// Sets up the cluster and the clients, or returns why the scenario cannot be replayed.
     pub(crate) async fn begin(plan: &ReplayPlan, simulation: &Simulation) -> Result<Self, &'static str> {
-        let (replicas, op_count) = (usize::from(plan.replicas), plan.deeds.len());
+        let (replicas, op_count) = (usize::from(plan.replicas), plan.ops.len());
         // One more node runs the setup and the final checks.
         let nodes = replicas + op_count + 1;
         if nodes > NODES_MAX {
@@ -128,7 +128,7 @@ impl Harness {
             Some(scenario) => Some(Blocks::begin(plan, scenario, (&world, &interceptor), &bucket).await?),
             None => None,
         };
-        let is_election = plan.deeds.iter().any(|operation| operation.kind == Kind::Elect);
+        let is_election = plan.ops.iter().any(|operation| operation.kind == Kind::Elect);
         interceptor.begin(match &blocks {
             Some(blocks) => Subject::Rows(blocks.add_to_rows(rows, plan)),
             None if is_election => Subject::NextLayout,
@@ -161,7 +161,7 @@ impl Harness {
             blocks,
             inspection: Inspection::default(),
             lost: plan.force.as_ref().map_or_else(Vec::new, |force| force.lost.clone()),
-            operations: plan.deeds.clone(),
+            operations: plan.ops.clone(),
             replicas,
             client_host: simulation.node("clients"),
             bucket,

@@ -1,7 +1,7 @@
 //! The limits of the nodes in a [scenario replay](super). No timer fires unless the scenario requires it.
 //!
-//! The *straggler timeout* (`patience_ms`) is how long a coordinator waits for slow replicas before it continues
-//! without them.
+//! The *straggler timeout* (`straggler_timeout_ms`) is how long a coordinator waits for slow replicas before it
+//! continues without them.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ pub(super) const CLOCK_UNIT: Duration = Duration::from_secs(10);
 /// The limits of the node with this index.
 pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
     let limits = Limits {
-        patience_ms: ms(straggler_timeout(plan, node_index)),
+        straggler_timeout_ms: ms(straggler_timeout(plan, node_index)),
         ..shared_limits(plan)
     };
     let operation = node_index
         .checked_sub(plan.replicas.into())
-        .and_then(|op| plan.deeds.get(op));
+        .and_then(|op| plan.ops.get(op));
     let (Some(scenario), Some(operation)) = (&plan.block, operation) else {
         return limits;
     };
@@ -36,8 +36,8 @@ pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
     let valid_s = scenario.valid * CLOCK_UNIT.as_secs();
     Limits {
         clock_skew_max_ms: 0,
-        upload_valid_s: valid_s,
-        upload_least_s: valid_s,
+        upload_timeout_max_s: valid_s,
+        upload_timeout_min_s: valid_s,
         unconditional_writes: match operation.kind == Kind::Delete {
             true => WriteMode::Strict,
             false => plan.mode,
@@ -52,20 +52,20 @@ pub(super) fn shared_limits(plan: &ReplayPlan) -> Limits {
     Limits {
         unconditional_writes: plan.mode,
         request_deadline_ms: forever,
-        patience_ms: forever,
+        straggler_timeout_ms: forever,
         linger_ms: forever,
-        greet_interval_ms: forever,
+        status_interval_ms: forever,
         block_deadline_ms: forever,
         // All bodies are stored in blocks, so a reader never needs a second request for the rest of a row.
         inline_max_bytes: 0,
-        upload_valid_s: FOREVER.as_secs(),
-        upload_least_s: FOREVER.as_secs(),
-        contention_pause_max_ms: CONTENTION_PAUSE_MAX_MS,
+        upload_timeout_max_s: FOREVER.as_secs(),
+        upload_timeout_min_s: FOREVER.as_secs(),
+        contention_backoff_max_ms: CONTENTION_PAUSE_MAX_MS,
         clock_skew_max_ms: forever,
         scan_max_rows: plan.page_limit.min(Limits::default().scan_max_rows),
         scan_deadline_ms: forever,
         deletion_abandoned_ms: forever,
-        collect_grace_ms: 0,
+        gc_grace_ms: 0,
         ..Limits::default()
     }
 }
@@ -78,9 +78,9 @@ fn straggler_timeout(plan: &ReplayPlan, node_index: usize) -> Duration {
         None => usize::from(plan.replicas) + usize::from(op.0) == node_index,
     };
     let times_out = |action: &ReplayAction| match action {
-        ReplayAction::Patience(op) => runs_on_node(*op),
+        ReplayAction::StragglerTimeout(op) => runs_on_node(*op),
         ReplayAction::Message { op, node, .. } => runs_on_node(*op) && usize::from(*node) == node_index,
-        ReplayAction::Hear { .. }
+        ReplayAction::Receive { .. }
         | ReplayAction::Late { .. }
         | ReplayAction::GiveUp(_)
         | ReplayAction::GoOn(_)

@@ -9,7 +9,7 @@
 //! has *diverged*, as correct nodes must at some step of a counterexample for a deliberately broken protocol. All held
 //! messages are then released, and the history checkers validate the clients' responses.
 //!
-//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps. The `cue` of a step is its
+//! In the model's [`ReplayPlan`], `ops` are the operations and `beats` are the steps. The `cue` of a step is its
 //! action, and `told` lists the responses that clients receive in it.
 //!
 //! # Approximations
@@ -184,7 +184,7 @@ impl<'a> Replay<'a> {
                 said: reply,
                 heard: delivery,
             } => self.message(*op, *node, (*request, *reply), *delivery).await,
-            ReplayAction::Hear { op, node } => {
+            ReplayAction::Receive { op, node } => {
                 let path = (self.sender(*op), usize::from(*node));
                 let held_reply = self.harness.interceptor.held_reply(path);
                 let held_reply = held_reply.ok_or_else(|| format!("#{} has no pending reply", op.0))?;
@@ -200,7 +200,7 @@ impl<'a> Replay<'a> {
                 self.deliver(op, *node, *request, MessageAge::Oldest).await.map(|_| ())
             }
             // Let the operation's straggler timeout expire, which is set in its node's limits.
-            ReplayAction::Patience(_) => {
+            ReplayAction::StragglerTimeout(_) => {
                 self.simulation.sleep(limits::STRAGGLER_TIMEOUT).await;
                 Ok(())
             }
@@ -290,7 +290,7 @@ impl<'a> Replay<'a> {
     /// Handles a node's request to itself. A syncing node pulls its own rows once its peers have had time to reply.
     /// Other requests to itself are served immediately.
     async fn call_self(&self, request: RequestSummary) -> Result<(), String> {
-        if request.deed == RequestKind::Pull {
+        if request.kind == RequestKind::Pull {
             self.simulation.sleep(limits::STRAGGLER_TIMEOUT).await;
         }
         Ok(())
@@ -381,8 +381,10 @@ fn unsupported_reason(action: Action) -> &'static str {
         Action::ForgetOther { .. } => "rows outside the scenario do not exist and cannot be purged",
         Action::Snapshot { .. } => "the time at which a node reads for a reply cannot be controlled",
         Action::LoseDisk { .. } => "lost disks cannot be replayed",
-        Action::Deliver { .. } | Action::Serve { .. } | Action::Hear { .. } => "it has a dedicated replay action",
-        Action::Late { .. } | Action::Patience { .. } | Action::GiveUp { .. } => "it has a dedicated replay action",
+        Action::Deliver { .. } | Action::Serve { .. } | Action::Receive { .. } => "it has a dedicated replay action",
+        Action::Late { .. } | Action::StragglerTimeout { .. } | Action::GiveUp { .. } => {
+            "it has a dedicated replay action"
+        }
         Action::Learn { .. } | Action::Retire { .. } | Action::Drop { .. } => "it has a dedicated replay action",
         Action::Inform { .. } | Action::Decide | Action::GoOn { .. } => "it has a dedicated replay action",
         Action::Report { .. } | Action::Forget { .. } | Action::Crash { .. } => "it has a dedicated replay action",

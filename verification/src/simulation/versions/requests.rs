@@ -306,7 +306,7 @@ impl Requester {
         }
         self.session.record_download(&path.bucket, info);
         let attributes = Attributes {
-            tags: info.metadata.beside.get(tags::HEADER).cloned(),
+            tags: info.metadata.internal.get(tags::HEADER).cloned(),
             lock: Lock::from_metadata(&info.metadata),
         };
         let (id, content) = version_in(info);

@@ -48,7 +48,7 @@ impl Replay<'_> {
         let Some(session) = self.sessions.get_mut(usize::from(op.0)).and_then(Option::take) else {
             return;
         };
-        let operation = self.plan.deeds[usize::from(op.0)];
+        let operation = self.plan.ops[usize::from(op.0)];
         let key = format!("{PREFIX}{:02}", operation.key.0);
         self.last_start = Clock::start();
         match &self.plan.block {

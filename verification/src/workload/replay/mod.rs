@@ -23,7 +23,7 @@
 //! - A layout is forced with `trellis layout force`, or elected if the nodes report that no force is needed. Writes
 //!   that were acknowledged earlier are then treated as having unknown outcomes.
 //!
-//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps.
+//! In the model's [`ReplayPlan`], `ops` are the operations and `beats` are the steps.
 
 mod clients;
 mod steps;
@@ -74,7 +74,7 @@ impl ScenarioRunner {
     }
 
     fn launch(&self, plan: &ReplayPlan) -> Launch {
-        let nodes = u16::from(plan.replicas) + u16::try_from(plan.deeds.len()).unwrap_or(0);
+        let nodes = u16::from(plan.replicas) + u16::try_from(plan.ops.len()).unwrap_or(0);
         Launch {
             binary: self.binary.clone(),
             directory: self.directory.clone(),
@@ -178,7 +178,7 @@ impl<'a> Replay<'a> {
             setup_session.put(SOURCE, source_body(), Condition::Always).await;
         }
         let mut sessions = Vec::new();
-        for op in 0..plan.deeds.len() {
+        for op in 0..plan.ops.len() {
             let coordinator_target = Target {
                 endpoints: vec![target.endpoints[usize::from(plan.replicas) + op].clone()],
                 ..target.clone()
@@ -207,7 +207,7 @@ impl<'a> Replay<'a> {
             forced_at: None,
         };
         let replicas = 0..usize::from(plan.replicas);
-        for op in 0..plan.deeds.len() {
+        for op in 0..plan.ops.len() {
             let coordinator = replay.coordinator_of(op);
             replicas
                 .clone()

@@ -52,11 +52,11 @@ impl Replay<'_> {
                 };
                 self.open_link(*op, *node, Flow::Open, inbound).await;
             }
-            ReplayAction::Hear { op, node } => self.open_link(*op, *node, Flow::Stalled, Flow::Open).await,
+            ReplayAction::Receive { op, node } => self.open_link(*op, *node, Flow::Stalled, Flow::Open).await,
             ReplayAction::Late { op: Some(op), node, .. } => {
                 self.open_link(*op, *node, Flow::Open, Flow::Stalled).await
             }
-            ReplayAction::Patience(_) => tokio::time::sleep(Duration::from_millis(STRAGGLER_TIMEOUT_MS)).await,
+            ReplayAction::StragglerTimeout(_) => tokio::time::sleep(Duration::from_millis(STRAGGLER_TIMEOUT_MS)).await,
             ReplayAction::GiveUp(op) => self.cluster.kill(self.coordinator_of(usize::from(op.0))).await?,
             ReplayAction::Block(action) => return self.take_block_step(*action).await,
             ReplayAction::Force => self.kill_lost_nodes().await?,

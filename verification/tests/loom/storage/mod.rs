@@ -52,15 +52,15 @@ pub(crate) mod data_dir {
 
     #[derive(Debug)]
     pub(crate) enum OpenError {
-        Newer { folder: PathBuf, found: u32, known: u32 },
-        Damaged { folder: PathBuf, what: String },
-        Io { folder: PathBuf, error: io::Error },
+        Newer { directory: PathBuf, found: u32, known: u32 },
+        Damaged { directory: PathBuf, what: String },
+        Io { directory: PathBuf, error: io::Error },
     }
 
     impl OpenError {
-        pub(crate) fn io(folder: &Path) -> impl FnOnce(io::Error) -> Self {
-            let folder = folder.to_owned();
-            move |error| Self::Io { folder, error }
+        pub(crate) fn io(directory: &Path) -> impl FnOnce(io::Error) -> Self {
+            let directory = directory.to_owned();
+            move |error| Self::Io { directory, error }
         }
     }
 }

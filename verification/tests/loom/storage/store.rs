@@ -19,7 +19,7 @@ pub(crate) fn open(disk: &Disk) -> Arc<Engine> {
         min_free_bytes: 0,
         reserve_bytes: 0,
         segment_bytes: 400,
-        waste_bytes: 1500,
+        compaction_min_garbage_bytes: 1500,
         cache_bytes: 0,
     };
     let files = Arc::new(disk.clone());

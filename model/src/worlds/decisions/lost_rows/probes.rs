@@ -77,7 +77,7 @@ impl Row {
     /// Whether `me` stores a placeholder, and the others then acknowledge an older write. `full` is a bit set.
     fn loses_delayed_write(mut self, me: usize, full: usize, silent: Option<usize>) -> bool {
         // As in a survey, promises are requested only if the heads indicate a loss.
-        if self.decide(None, &Request::Read(Fetch::Head), silent).is_none() {
+        if self.decide(None, &Request::Read(Fetch::Metadata), silent).is_none() {
             return false;
         }
         let (ballot, purpose, sets) = (Stamp::new(SURVEY_TIME, 1), Purpose::Settle, self.sets());

@@ -81,7 +81,7 @@ fn run_pass(world: &World, state: &mut State) {
 }
 
 fn is_full(column: &Column) -> bool {
-    column.seat.standing == Disk::Full
+    column.layout_state.standing == Disk::Full
 }
 
 fn run_while_enabled(world: &World, state: &mut State, is_selected: impl Fn(&Action) -> bool) {
@@ -101,7 +101,7 @@ fn run_while_enabled(world: &World, state: &mut State, is_selected: impl Fn(&Act
 fn has_finished_transition(world: &World, state: &State) -> bool {
     let last = LayoutVersion(world.layouts.len() as u64);
     let is_up_to_date = |(index, column): (usize, &Arc<Column>)| {
-        let is_current = column.seat.view.lo == last && (column.seat.synced == last || is_full(column));
+        let is_current = column.layout_state.view.lo == last && (column.layout_state.synced == last || is_full(column));
         column.dead || !world.is_replica_in(last, index) || is_current
     };
     state.has_finished() && state.columns.iter().enumerate().all(is_up_to_date)
@@ -110,7 +110,7 @@ fn has_finished_transition(world: &World, state: &State) -> bool {
 fn run_to_completion(world: &World, state: &mut State, op: u8) -> bool {
     let is_running = |state: &State| matches!(state.ops[usize::from(op)].progress, Progress::Running(_));
     if !is_running(state) {
-        return matches!(state.ops[usize::from(op)].progress, Progress::Told { .. });
+        return matches!(state.ops[usize::from(op)].progress, Progress::Responded { .. });
     }
     for _ in 0..STEPS_MAX {
         let Some(action) = next_action(world, state, op) else {
@@ -133,8 +133,8 @@ fn next_action(world: &World, state: &State, op: u8) -> Option<Action> {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
     let stamp = Action::Restamp { op, far: true };
-    let is_delivery = |action: &Action| matches!(action, Action::Deliver { op: other, .. } | Action::Hear { op: other, .. } | Action::GoOn { op: other } if *other == op);
-    let timeout = Action::Patience { op };
+    let is_delivery = |action: &Action| matches!(action, Action::Deliver { op: other, .. } | Action::Receive { op: other, .. } | Action::GoOn { op: other } if *other == op);
+    let timeout = Action::StragglerTimeout { op };
     if actions.contains(&stamp) {
         return Some(stamp);
     }
@@ -147,7 +147,7 @@ fn next_action(world: &World, state: &State, op: u8) -> Option<Action> {
 
 fn outcome(state: &State, op: u8) -> Option<&Outcome> {
     match &state.ops[usize::from(op)].progress {
-        Progress::Told { outcome, .. } => Some(outcome),
+        Progress::Responded { outcome, .. } => Some(outcome),
         Progress::Waiting | Progress::Running(_) => None,
     }
 }

@@ -33,8 +33,8 @@ impl Guided for World {
         let agent = match action {
             Action::Deliver { op, .. }
             | Action::Serve { op, .. }
-            | Action::Hear { op, .. }
-            | Action::Patience { op }
+            | Action::Receive { op, .. }
+            | Action::StragglerTimeout { op }
             | Action::Restamp { op, .. }
             | Action::GiveUp { op }
             | Action::Inform { op, .. }
@@ -65,12 +65,12 @@ impl Guided for World {
             count(&|column| self.gate(column).gate.is_closed()),
             state.columns.iter().any(|column| column.dead),
         );
-        let newest_layout = state.columns.iter().map(|column| column.seat.view.hi).max();
+        let newest_layout = state.columns.iter().map(|column| column.layout_state.view.hi).max();
         for (script_op, op) in self.script.ops().iter().zip(&state.ops) {
             let running = match &op.progress {
                 Progress::Waiting => None,
                 Progress::Running(running) => Some(running).filter(|running| running.after.is_some()),
-                Progress::Told { .. } => continue,
+                Progress::Responded { .. } => continue,
             };
             let phase = running.map(|running| {
                 let request = match &running.call {

@@ -39,7 +39,7 @@ pub(crate) fn of_settling() -> Property<World> {
 /// I2: a node that is synced for a layout holds every value that was acknowledged before that layout, or a newer value.
 pub fn synced_nodes_hold_what_was_acknowledged(_: &World, state: &State) -> bool {
     let is_complete = |column: &Arc<Column>| {
-        let layout_state = column.seat;
+        let layout_state = column.layout_state;
         let is_exempt = has_dropped(column) || layout_state.entered > layout_state.synced;
         is_exempt
             || acknowledged_before(state, layout_state.synced)
@@ -58,12 +58,12 @@ pub fn a_majority_holds_what_was_acknowledged(world: &World, state: &State) -> b
 /// acknowledged before it.
 pub fn every_new_owner_holds_what_an_old_one_dropped(world: &World, state: &State) -> bool {
     let dropped = state.columns.iter().filter(|column| has_dropped(column));
-    let mut layouts = dropped.map(|column| column.seat.dropped);
+    let mut layouts = dropped.map(|column| column.layout_state.dropped);
     layouts.all(|layout| {
         let owners = (0..state.columns.len()).filter(|index| world.is_replica_in(layout, *index));
         let mut owners = owners.map(|index| &state.columns[index]);
         owners.all(|owner| {
-            let is_exempt = has_dropped(owner) || owner.seat.entered > layout;
+            let is_exempt = has_dropped(owner) || owner.layout_state.entered > layout;
             is_exempt
                 || acknowledged_before(state, layout).all(|(key, stamp)| effective_ballot(state, owner, key) >= stamp)
         })
@@ -106,9 +106,9 @@ fn synced_nodes_have_settled_older_proposals(world: &World, state: &State) -> bo
             return true;
         };
         state.columns.iter().all(|column| {
-            let is_exempt = has_dropped(column) || column.seat.entered > column.seat.synced;
+            let is_exempt = has_dropped(column) || column.layout_state.entered > column.layout_state.synced;
             is_exempt
-                || column.seat.synced <= running.view.hi
+                || column.layout_state.synced <= running.view.hi
                 || effective_ballot(state, column, *key) >= proposal.ballot
         })
     })
@@ -145,7 +145,7 @@ fn acknowledged_before(state: &State, hi: LayoutVersion) -> impl Iterator<Item =
 }
 
 fn has_dropped(column: &Column) -> bool {
-    column.seat.dropped > LayoutVersion::default()
+    column.layout_state.dropped > LayoutVersion::default()
 }
 
 /// The ballot of a replica's row. For an absent row, this is the newest tombstone of that row that any replica has
@@ -155,6 +155,9 @@ fn effective_ballot(state: &State, column: &Column, key: Key) -> Stamp {
     if cell.accepted.is_some() {
         return cell.ballot();
     }
-    let purged = state.ghost.forgotten.range((key, Stamp::ZERO)..=(key, column.floor));
+    let purged = state
+        .ghost
+        .forgotten
+        .range((key, Stamp::ZERO)..=(key, column.watermark));
     purged.map(|(_, tombstone)| *tombstone).max().unwrap_or(Stamp::ZERO)
 }

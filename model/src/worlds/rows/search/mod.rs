@@ -42,7 +42,7 @@ pub(crate) fn search_trail(world: &World, strategy: Search) -> Report<Trail<Acti
         let failure = explore(world.clone(), Search::Nearest(usize::MAX), |path| path).failure;
         failure
             .expect("strides reach only violations that single steps reach")
-            .way
+            .counterexample
     };
     search(world, strategy).map(|trace| Trail::of(world, trace.unwrap_or_else(in_single_steps)))
 }
@@ -67,7 +67,7 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
                     let trace = Path::from_actions(world, start, &steps).expect("the walk took these steps");
                     let failure = Failure {
                         property: property.name,
-                        way: Ok(trace),
+                        counterexample: Ok(trace),
                     };
                     return walk_report(visits, steps.len(), Some(failure), Vec::new());
                 }
@@ -127,11 +127,11 @@ pub(crate) fn choose(rng: &mut Rng, actions: &[Action]) -> Option<Action> {
 /// The relative probability of an action. Steps that advance a transition are likely, and faults are rare.
 fn weight(action: &Action) -> u64 {
     match action {
-        Action::Deliver { .. } | Action::Hear { .. } | Action::Restamp { .. } => 12,
+        Action::Deliver { .. } | Action::Receive { .. } | Action::Restamp { .. } => 12,
         Action::Late { .. } | Action::Learn { .. } | Action::Flush { .. } | Action::Decide => 6,
         Action::Retire { .. } | Action::Drop { .. } | Action::Inform { .. } => 6,
         Action::Report { .. } | Action::Forget { .. } | Action::ForgetOther { .. } | Action::GoOn { .. } => 6,
-        Action::Serve { .. } | Action::Patience { .. } | Action::Snapshot { .. } => 3,
+        Action::Serve { .. } | Action::StragglerTimeout { .. } | Action::Snapshot { .. } => 3,
         Action::Repair { .. } | Action::Crash { .. } | Action::LoseDisk { .. } => 2,
         Action::GiveUp { .. } => 1,
     }

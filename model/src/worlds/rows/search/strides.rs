@@ -70,7 +70,7 @@ pub(crate) fn search(world: &World) -> Report<FailureTrace> {
         never: unreached.map(|(property, _)| property.name).collect(),
         failure: failure.map(|(property, violating_digest)| Failure {
             property,
-            way: failure_trace(world, &visited, violating_digest, property),
+            counterexample: failure_trace(world, &visited, violating_digest, property),
         }),
     }
 }

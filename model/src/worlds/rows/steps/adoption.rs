@@ -34,7 +34,7 @@ impl World {
     /// Whether an operation that precedes the adoption has not ended.
     pub(super) fn delays_adoption(&self, state: &State) -> bool {
         let is_idle =
-            |op: usize| self.awaits_adoption(state, op) || matches!(state.ops[op].progress, Progress::Told { .. });
+            |op: usize| self.awaits_adoption(state, op) || matches!(state.ops[op].progress, Progress::Responded { .. });
         self.is_before_adoption(state) && !(0..self.script.ops().len()).all(is_idle)
     }
 

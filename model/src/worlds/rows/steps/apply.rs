@@ -24,11 +24,11 @@ pub enum Action {
     /// A replica serves the request of an operation, and the reply is lost or stays in flight.
     Serve { op: u8, column: u8 },
     /// A coordinator receives a reply that was in flight.
-    Hear { op: u8, column: u8 },
+    Receive { op: u8, column: u8 },
     /// A replica serves a request of a finished round.
     Late { column: u8, index: u8 },
     /// The operation's straggler timeout expires.
-    Patience { op: u8 },
+    StragglerTimeout { op: u8 },
     /// A waiting coordinator gets a stamp: above all others if `far`, and otherwise just above the highest that it has
     /// seen.
     Restamp { op: u8, far: bool },
@@ -83,7 +83,7 @@ impl World {
                 };
                 state.column(column.into()).slots[usize::from(op)] = slot;
             }
-            Action::Hear { op, column } => {
+            Action::Receive { op, column } => {
                 let slot = &mut state.column(column.into()).slots[usize::from(op)];
                 if let Slot::Replying(reply) = std::mem::replace(slot, Slot::Open) {
                     self.receive_reply(state, op.into(), column.into(), reply);
@@ -94,9 +94,9 @@ impl World {
                 let (view, key, request) = replica.late.remove(index.into());
                 self.serve_late(column.into(), replica, view, key, request);
             }
-            Action::Patience { op } => {
+            Action::StragglerTimeout { op } => {
                 let mut coordinator = self.replay_round(state, op.into());
-                let step = coordinator.on_patience();
+                let step = coordinator.on_straggler_timeout();
                 self.drive(state, op.into(), coordinator, step);
             }
             Action::Restamp { op, far } => self.restamp(state, op.into(), far),
@@ -108,8 +108,8 @@ impl World {
                 }
                 let replica = state.column(column.into());
                 replica.rows.clone_from(&replica.durable);
-                replica.floor = replica.durable_floor;
-                replica.seat = replica.durable_seat.unwrap_or(replica.seat);
+                replica.watermark = replica.durable_watermark;
+                replica.layout_state = replica.durable_layout_state.unwrap_or(replica.layout_state);
                 state.crashes += 1;
                 self.abort_sync(state, column.into());
             }
@@ -126,8 +126,8 @@ impl World {
             Action::Report { column, row } => self.report(state, column.into(), Key(row)),
             Action::Forget { column, row } => self.purge(state, column.into(), Key(row)),
             Action::ForgetOther { column } => {
-                let floor = newest_stamp(state);
-                state.column(column.into()).floor = floor;
+                let watermark = newest_stamp(state);
+                state.column(column.into()).watermark = watermark;
             }
             Action::Learn { .. }
             | Action::Retire { .. }
@@ -159,9 +159,9 @@ impl World {
         }
         let mut coordinator = self.replay_round(state, op);
         let round = state.running(op).map_or(0, |running| running.round);
-        let step = coordinator.on_answer(round, World::node(column), reply.clone());
+        let step = coordinator.on_call_reply(round, World::node(column), reply.clone());
         if step == Move::Wait {
-            state.column(column).slots[op] = Slot::Answered(reply);
+            state.column(column).slots[op] = Slot::Replied(reply);
         } else {
             self.drive(state, op, coordinator, step);
         }
@@ -172,8 +172,8 @@ impl World {
         let running = state.running(op).expect("only running operations receive replies");
         let mut coordinator = running.coordinator.fork();
         for (index, column) in state.columns.iter().enumerate() {
-            if let Slot::Answered(reply) = &column.slots[op] {
-                let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), reply.clone());
+            if let Slot::Replied(reply) = &column.slots[op] {
+                let step = coordinator.on_call_reply(running.round, NodeId(index as u64 + 1), reply.clone());
                 assert_eq!(step, Move::Wait, "a stored reply must not advance the attempt");
             }
         }
@@ -203,8 +203,8 @@ impl World {
                         return;
                     }
                 },
-                Move::Raise(floor) => {
-                    self.raise_floor(state, op, floor);
+                Move::Raise(watermark) => {
+                    self.raise_watermark(state, op, watermark);
                     if self.collection != Collection::Off {
                         // The node now serves requests, although the rows that it pulled are not yet copied.
                         self.end_round(state, op);
@@ -335,8 +335,8 @@ impl World {
 pub(crate) fn flush(column: &mut Column) {
     if !column.durable.is_empty() {
         column.durable.clone_from(&column.rows);
-        column.durable_floor = column.floor;
-        column.durable_seat = Some(column.seat);
+        column.durable_watermark = column.watermark;
+        column.durable_layout_state = Some(column.layout_state);
     }
 }
 

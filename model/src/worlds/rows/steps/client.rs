@@ -31,9 +31,9 @@ impl World {
             state.ghost.record_response(key, hi, stamp);
         }
         let Some(running) = state.running(op) else { return };
-        let (after, min_stamp, attempts) = (running.after.unwrap_or(0), running.floor, running.retries + 1);
+        let (after, min_stamp, attempts) = (running.after.unwrap_or(0), running.watermark, running.retries + 1);
         let verdict = self.check_evidence(state, op, min_stamp, evidence);
-        state.ops[op].progress = Progress::Told {
+        state.ops[op].progress = Progress::Responded {
             outcome,
             after,
             attempts,
@@ -42,7 +42,7 @@ impl World {
             state.forgiven |= self.definite_operations(state) & 1 << op;
         }
         state.verdict = verdict;
-        if verdict == Verdict::AnswersRight && self.witness == Witness::History && !self.history_holds(state) {
+        if verdict == Verdict::ResponsesValid && self.witness == Witness::History && !self.history_holds(state) {
             state.verdict = Verdict::NotLinearizable;
         }
         self.prepare_next_operations(state);
@@ -55,12 +55,12 @@ impl World {
             return if evidence == Evidence::Bodiless {
                 Verdict::Bodiless
             } else {
-                Verdict::AnswersRight
+                Verdict::ResponsesValid
             };
         };
         let is_write = self.script.kind(OpIndex(op as u8)).is_stamped();
         let sets_minimum = match self.witness {
-            Witness::History => return Verdict::AnswersRight,
+            Witness::History => return Verdict::ResponsesValid,
             Witness::AfterWrites => is_write,
             Witness::AfterReads => !is_write,
         };
@@ -70,7 +70,7 @@ impl World {
         if stamp < min_stamp && !is_write {
             Verdict::WentBack
         } else {
-            Verdict::AnswersRight
+            Verdict::ResponsesValid
         }
     }
 
@@ -84,7 +84,7 @@ impl World {
             let (outcome, after, attempts) = match &op.progress {
                 Progress::Waiting => return None,
                 Progress::Running(running) => (None, running.after?, running.retries + 1),
-                Progress::Told {
+                Progress::Responded {
                     outcome,
                     after,
                     attempts,
@@ -118,7 +118,7 @@ impl World {
                 .checked_sub(1)
                 .filter(|previous| self.script.ops()[*previous].client == client);
             let is_client_idle =
-                previous.is_none_or(|previous| matches!(state.ops[previous].progress, Progress::Told { .. }));
+                previous.is_none_or(|previous| matches!(state.ops[previous].progress, Progress::Responded { .. }));
             if is_client_idle && state.ops[op].progress == Progress::Waiting {
                 state.ops[op].progress = Progress::Running(self.new_running(state, op, self.first_layout_state().view));
             }
@@ -138,7 +138,7 @@ impl World {
     pub(crate) fn restart_deletions(&self, state: &mut State) {
         for (op, script_op) in self.script.ops().iter().enumerate() {
             let progress = &state.ops[op].progress;
-            let is_abandoned = matches!(progress, Progress::Told { outcome, .. } if *outcome == Outcome::Unknown);
+            let is_abandoned = matches!(progress, Progress::Responded { outcome, .. } if *outcome == Outcome::Unknown);
             if is_abandoned && script_op.kind == Kind::DropBucket {
                 state.ops[op].progress = Progress::Running(self.new_running(state, op, self.first_layout_state().view));
             }
@@ -178,7 +178,7 @@ impl World {
             stamp,
             retries: 0,
             after: None,
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             pending: None,
             raised: false,
         }

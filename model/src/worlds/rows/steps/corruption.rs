@@ -1,7 +1,7 @@
 //! The fault in which the first row of one replica becomes corrupt.
 //!
 //! The replica then keeps only its *ceiling*, an upper bound on all ballots that it has promised, and *abstains* from
-//! requests that need the row. `seat.standing` is the health of its disk. See `docs/design/register.md`.
+//! requests that need the row. `layout_state.standing` is the health of its disk. See `docs/design/register.md`.
 
 use trellis_spec::layout::View;
 use trellis_spec::register::corrupt::{abstains, raised_ceiling, substitute};
@@ -29,20 +29,20 @@ impl World {
         let replica = state.column(column);
         let ceiling = raised_ceiling(Stamp::ZERO, &replica.rows[0], 0).unwrap_or_default();
         replica.rows[0] = substitute::<RowValue, MutantRules>(ceiling);
-        replica.seat.standing = Disk::CorruptRow;
+        replica.layout_state.standing = Disk::CorruptRow;
     }
 
     /// Whether the replica sends no reply to this call. That includes a request for a page or a digest that covers the
     /// corrupt row, unless pulls return a [substitute](pulled_cell).
     pub(super) fn abstains(&self, index: usize, replica: &Column, view: View, call: &Call) -> bool {
-        replica.seat.standing == Disk::CorruptRow
+        replica.layout_state.standing == Disk::CorruptRow
             && match call {
                 Call::Row(key, request) => {
                     self.serve_row(index, &mut replica.clone(), view, *key, request) == Err(Rejection::CORRUPT)
                 }
                 Call::Pull(Pull::Rows(_)) if self.pulls_corrupt_rows => false,
                 Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,
-                Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Head)),
+                Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Metadata)),
             }
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn pulled_cell() -> Cell<RowValue> {
 }
 
 pub(super) fn is_corrupt(replica: &Column, key: Key) -> bool {
-    replica.seat.standing == Disk::CorruptRow && key == Key(0)
+    replica.layout_state.standing == Disk::CorruptRow && key == Key(0)
 }
 
 /// The ceiling of the corrupt row. The replica stores a placeholder for that row, whose promise is one time unit above

@@ -17,7 +17,7 @@ use crate::worlds::rows::{
 impl World {
     pub(crate) fn enabled_actions(&self, state: &State, actions: &mut Vec<Action>) {
         self.protocol.activate();
-        if state.verdict != Verdict::AnswersRight {
+        if state.verdict != Verdict::ResponsesValid {
             return;
         }
         for op in 0..state.ops.len() {
@@ -77,7 +77,7 @@ impl World {
                 continue;
             }
             let is_pull = matches!(running.call, Some(Call::Pull(_)));
-            if !is_pull && !self.is_open(column) && !column.seat.view.is_behind(running.view) {
+            if !is_pull && !self.is_open(column) && !column.layout_state.view.is_behind(running.view) {
                 continue;
             }
             self.message_actions(running, (op_number, index as u8), column, actions);
@@ -86,7 +86,7 @@ impl World {
             return;
         }
         if running.after.is_some() && self.can_time_out(state, op, running) {
-            actions.push(Action::Patience { op: op_number });
+            actions.push(Action::StragglerTimeout { op: op_number });
         }
         let Some(client) = self.script.ops().get(op).map(|script_op| script_op.client) else {
             return;
@@ -117,16 +117,16 @@ impl World {
                 }
             }
             (Slot::Served, _) if self.resend == Resend::Allowed => actions.push(Action::Deliver { op, column }),
-            (Slot::Replying(_), _) => actions.push(Action::Hear { op, column }),
-            (Slot::Served | Slot::Answered(_), _) => {}
+            (Slot::Replying(_), _) => actions.push(Action::Receive { op, column }),
+            (Slot::Served | Slot::Replied(_), _) => {}
         }
     }
 
     pub(super) fn can_time_out(&self, state: &State, op: usize, running: &Running) -> bool {
-        let has_replied = |column: &Arc<Column>| matches!(column.slots[op], Slot::Answered(_));
+        let has_replied = |column: &Arc<Column>| matches!(column.slots[op], Slot::Replied(_));
         let has_one_recipient = matches!(running.audience, Audience::One(_));
         (has_one_recipient || state.columns.iter().any(has_replied))
-            && self.replay_round(state, op).on_patience() != Move::Wait
+            && self.replay_round(state, op).on_straggler_timeout() != Move::Wait
     }
 
     pub(super) fn replica_actions(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
@@ -134,8 +134,8 @@ impl World {
         let crashes = self.disks.crashes().unwrap_or(0);
         let not_durable = replica.durable != replica.rows
             || replica
-                .durable_seat
-                .is_some_and(|layout_state| layout_state != replica.seat);
+                .durable_layout_state
+                .is_some_and(|layout_state| layout_state != replica.layout_state);
         if crashes > 0 && not_durable {
             actions.push(Action::Flush { column });
             if state.crashes < crashes {
@@ -163,7 +163,7 @@ impl World {
             // The source would only learn of a layout, which it can also do spontaneously.
             return false;
         }
-        if self.has_transitions() && replica.seat.view.is_behind(view) {
+        if self.has_transitions() && replica.layout_state.view.is_behind(view) {
             let mut after = replica.clone();
             self.serve_call(column.into(), &mut after, view, call.clone(), true);
             return after != *replica;

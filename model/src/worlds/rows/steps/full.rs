@@ -35,14 +35,14 @@ impl World {
 
     /// Whether a replica evaluates the requests of this operation without storing the result.
     pub(super) fn votes_unstored(&self, op: usize, replica: &Column, view: View) -> bool {
-        replica.seat.standing == Disk::Full && op >= self.script.ops().len() && view.lo < view.hi
+        replica.layout_state.standing == Disk::Full && op >= self.script.ops().len() && view.lo < view.hi
     }
 
     pub(super) fn serve_unstored(&self, index: usize, replica: &mut Column, view: View, call: Call) -> CallReply {
         let mut with_space = replica.clone();
-        with_space.seat.standing = Disk::Whole;
+        with_space.layout_state.standing = Disk::Whole;
         let reply = self.serve_call(index, &mut with_space, view, call, true);
-        self.raise_view(index, replica, with_space.seat.view);
+        self.raise_view(index, replica, with_space.layout_state.view);
         if with_space.rows != replica.rows
             && let CallReply::Row(vote) = reply
         {
@@ -63,12 +63,12 @@ impl World {
 /// Fills a disk, or frees space on a full one.
 pub(super) fn toggle_full(state: &mut State, column: u8) {
     state.lost += 1;
-    let disk = &mut state.column(column.into()).seat.standing;
+    let disk = &mut state.column(column.into()).layout_state.standing;
     *disk = if *disk == Disk::Full { Disk::Whole } else { Disk::Full };
 }
 
 /// Whether a replica has the space for the change that a request causes.
 pub(super) fn fits(replica: &Column, request: &Request<RowValue>) -> bool {
-    replica.seat.standing != Disk::Full
+    replica.layout_state.standing != Disk::Full
         || matches!(request, Request::Write(new) if new.content.live().is_none_or(Value::keeps_stamp))
 }

@@ -154,8 +154,8 @@ impl World {
         call: &Call,
     ) -> Result<(), Rejection> {
         let is_pull = matches!(call, Call::Pull(_));
-        if is_pull && self.protocol.lacks(Flaw::PullDoesNotWedge) {
-            let knowledge = self.knowledge(replica.seat.view);
+        if is_pull && self.protocol.has_flaw(Flaw::PullDoesNotWedge) {
+            let knowledge = self.knowledge(replica.layout_state.view);
             return match self.protocol.admit(knowledge, World::node(index), request_view) {
                 Err(refusal @ Refusal::Stale(_)) => Err(Rejection::Refused(refusal)),
                 Ok(_) | Err(Refusal::NeedLayout(_) | Refusal::NotOwner(_) | Refusal::Entering) => Ok(()),
@@ -172,17 +172,17 @@ impl World {
         &self,
         index: usize,
         replica: &mut Column,
-        (view, needs_floor): (View, bool),
+        (view, needs_watermark): (View, bool),
         step: impl Fn(&Column, Fencing) -> Result<T, Interruption>,
     ) -> Result<T, Rejection> {
         self.protocol.activate();
         loop {
-            let (own_view, node) = (replica.seat.view, World::node(index));
+            let (own_view, node) = (replica.layout_state.view, World::node(index));
             let fencing = match self.has_transitions() {
                 true => fencing(
                     self.knowledge(own_view).fencing_state(node, PARTITION),
                     view,
-                    needs_floor,
+                    needs_watermark,
                 ),
                 false => single_layout(),
             };
@@ -199,17 +199,19 @@ impl World {
 
     /// Raises a node's view. A node that enters the partition loses its former rows.
     pub(crate) fn raise_view(&self, index: usize, replica: &mut Column, view: View) {
-        replica.seat.view = replica.seat.view.join(view);
-        let entered = self.knowledge(replica.seat.view).entered(World::node(index), PARTITION);
-        let entered = entered.unwrap_or(replica.seat.entered);
-        if entered > replica.seat.entered {
+        replica.layout_state.view = replica.layout_state.view.join(view);
+        let entered = self
+            .knowledge(replica.layout_state.view)
+            .entered(World::node(index), PARTITION);
+        let entered = entered.unwrap_or(replica.layout_state.entered);
+        if entered > replica.layout_state.entered {
             if self.entrance == Entrance::Wiped {
                 replica.rows.fill(Cell::default());
             }
-            replica.floor = Stamp::ZERO;
-            replica.seat.dropped = LayoutVersion::default();
+            replica.watermark = Stamp::ZERO;
+            replica.layout_state.dropped = LayoutVersion::default();
         }
-        replica.seat.entered = entered;
+        replica.layout_state.entered = entered;
     }
 
     /// Whether a predicate holds on a majority of the oldest active layout. If only a minority survives, one survivor
@@ -239,7 +241,7 @@ impl World {
             let column = (node.0 as usize)
                 .checked_sub(1)
                 .and_then(|index| state.columns.get(index));
-            column.map_or_else(LayoutVersion::default, |column| column.seat.synced)
+            column.map_or_else(LayoutVersion::default, |column| column.layout_state.synced)
         }
     }
 
@@ -256,7 +258,7 @@ impl World {
         }
         for (index, replica) in state.columns.iter().enumerate().filter(|(_, replica)| !replica.dead) {
             let column = index as u8;
-            let layout_state = replica.seat;
+            let layout_state = replica.layout_state;
             let can_learn = self.learning == Learning::Anyone || self.is_replica_in(layout_state.view.hi.next(), index);
             if layout_state.view.hi < decided && can_learn {
                 actions.push(Action::Learn { column });
@@ -284,8 +286,8 @@ impl World {
             for (index, replica) in state.columns.iter().enumerate() {
                 let is_first_with_view = state.columns[..index]
                     .iter()
-                    .all(|before| before.seat.view != replica.seat.view);
-                if is_first_with_view && running.view.is_behind(replica.seat.view) {
+                    .all(|before| before.layout_state.view != replica.layout_state.view);
+                if is_first_with_view && running.view.is_behind(replica.layout_state.view) {
                     let (op, column) = (op as u8, index as u8);
                     actions.push(Action::Inform { op, column });
                 }
@@ -316,10 +318,10 @@ impl World {
         match action {
             Action::Learn { column } => {
                 let replica = state.column(column.into());
-                let hi = replica.seat.view.hi.next();
+                let hi = replica.layout_state.view.hi.next();
                 let view = View {
                     hi,
-                    ..replica.seat.view
+                    ..replica.layout_state.view
                 };
                 self.raise_view(column.into(), replica, view);
             }
@@ -328,7 +330,7 @@ impl World {
                 let lo = LayoutVersion(to.into());
                 let view = View {
                     lo,
-                    ..replica.seat.view
+                    ..replica.layout_state.view
                 };
                 self.raise_view(column.into(), replica, view);
             }
@@ -337,11 +339,11 @@ impl World {
                 if self.entrance == Entrance::Wiped {
                     replica.rows.fill(Cell::default());
                 }
-                replica.floor = Stamp::ZERO;
-                replica.seat.dropped = replica.seat.view.hi;
+                replica.watermark = Stamp::ZERO;
+                replica.layout_state.dropped = replica.layout_state.view.hi;
             }
             Action::Inform { op, column } => {
-                let view = state.columns[usize::from(column)].seat.view;
+                let view = state.columns[usize::from(column)].layout_state.view;
                 let op = usize::from(op);
                 if let Some(view) = state.running(op).map(|running| running.view.join(view)) {
                     state.ops[op].progress = Progress::Running(self.new_running(state, op, view));
@@ -359,9 +361,9 @@ impl World {
             Action::LoseDisk { column } => self.lose_disk(state, column.into()),
             Action::Deliver { .. }
             | Action::Serve { .. }
-            | Action::Hear { .. }
+            | Action::Receive { .. }
             | Action::Late { .. }
-            | Action::Patience { .. }
+            | Action::StragglerTimeout { .. }
             | Action::Restamp { .. }
             | Action::GiveUp { .. }
             | Action::Flush { .. }
@@ -378,9 +380,9 @@ impl World {
         state.lost += 1;
         let replica = state.column(column);
         replica.rows.fill(Cell::default());
-        replica.floor = Stamp::ZERO;
+        replica.watermark = Stamp::ZERO;
         if self.disk_loss == DiskLoss::Noticed {
-            replica.seat.standing = Disk::Damaged;
+            replica.layout_state.standing = Disk::Damaged;
         }
         flush(replica);
         self.abort_sync(state, column);
@@ -391,12 +393,12 @@ impl World {
     pub(crate) fn has_regressed(&self, last: &State, next: &State) -> bool {
         let has_lost_state = next.lost > last.lost || next.crashes > last.crashes;
         let has_decreased = |(before, after): (&Arc<Column>, &Arc<Column>)| {
-            let (old, new) = (before.seat, after.seat);
+            let (old, new) = (before.layout_state, after.layout_state);
             let view_decreased = new.view.is_behind(old.view);
             let kept_rows = old.entered == new.entered && old.dropped == new.dropped;
             // For a purged row, the watermark takes the place of the promise.
             let is_purged = |old: &Cell<RowValue>, new: &Cell<RowValue>| {
-                *new == Cell::default() && after.floor >= old.promised.max(old.ballot())
+                *new == Cell::default() && after.watermark >= old.promised.max(old.ballot())
             };
             let row_decreased = |(old, new): (&Cell<RowValue>, &Cell<RowValue>)| {
                 (new.promised < old.promised || new.ballot() < old.ballot()) && !is_purged(old, new)
@@ -412,7 +414,7 @@ impl World {
 /// The oldest layout that no node has ever known to be retired. A node that crashes can lose that knowledge, but the
 /// retirement still holds, and the election of a later layout may have relied on it.
 pub fn oldest_needed(state: &State) -> LayoutVersion {
-    let lo = state.columns.iter().map(|column| column.seat.view.lo);
+    let lo = state.columns.iter().map(|column| column.layout_state.view.lo);
     lo.max().unwrap_or(FIRST_LAYOUT).max(state.ghost.oldest)
 }
 
@@ -436,7 +438,7 @@ impl Ghost {
 
 /// Whether the node of a column can reply.
 pub(crate) fn can_reply(replica: &Column) -> bool {
-    !replica.dead && replica.seat.standing != Disk::Damaged
+    !replica.dead && replica.layout_state.standing != Disk::Damaged
 }
 
 /// Whether the reply to such a request waits until the state that it reports is durable.

@@ -37,7 +37,7 @@ impl World {
                 if self.has_transitions() && self.is_worth_reporting(state, column, Key(row)) {
                     actions.push(Action::Report { column, row });
                 }
-                if self.floor_after_purge(state, index, Key(row)).is_some() {
+                if self.watermark_after_purge(state, index, Key(row)).is_some() {
                     actions.push(Action::Forget { column, row });
                 }
             }
@@ -45,22 +45,26 @@ impl World {
         if self.collection == Collection::OthersToo {
             let raise = |column| Action::ForgetOther { column };
             let columns = (0_u8..).zip(&state.columns).map(|(column, _)| column);
-            actions.extend(columns.filter(|column| self.floor_may_rise(state, *column)).map(raise));
+            actions.extend(
+                columns
+                    .filter(|column| self.watermark_may_rise(state, *column))
+                    .map(raise),
+            );
         }
     }
 
     /// Whether this replica could purge a tombstone of another row, and so raise its purge watermark.
-    fn floor_may_rise(&self, state: &State, column: u8) -> bool {
+    fn watermark_may_rise(&self, state: &State, column: u8) -> bool {
         let (index, replica) = (usize::from(column), &state.columns[usize::from(column)]);
-        let is_replica = self.is_replica_in(replica.seat.view.hi, index);
+        let is_replica = self.is_replica_in(replica.layout_state.view.hi, index);
         let is_quiet = self.sync_activity(state, index) == SyncActivity::Quiet;
-        can_reply(replica) && self.is_open(replica) && is_replica && is_quiet && replica.floor < newest_stamp(state)
+        can_reply(replica) && self.is_open(replica) && is_replica && is_quiet && replica.watermark < newest_stamp(state)
     }
 
     /// The state that determines whether a node serves the partition. Without purges, all watermarks are zero, and
     /// waiting for them would only remove behaviours, so a node has its watermark as soon as it enters.
     pub(super) fn openness(&self, replica: &Column) -> Openness {
-        let layout_state = replica.seat;
+        let layout_state = replica.layout_state;
         Openness {
             synced: layout_state.synced,
             raised: match self.collection == Collection::Off {
@@ -72,13 +76,13 @@ impl World {
 
     pub(super) fn is_open(&self, replica: &Column) -> bool {
         let Openness { synced, raised } = self.openness(replica);
-        self.protocol.is_open(replica.seat.entered, synced, raised)
+        self.protocol.is_open(replica.layout_state.entered, synced, raised)
     }
 
     /// Whether a report from this replica could allow another purge.
     fn is_worth_reporting(&self, state: &State, column: u8, key: Key) -> bool {
         let replica = &state.columns[usize::from(column)];
-        let view = replica.seat.view;
+        let view = replica.layout_state.view;
         let is_replica_in_any = |versions: std::ops::RangeInclusive<u64>| {
             versions
                 .into_iter()
@@ -98,17 +102,17 @@ impl World {
 
     pub(super) fn report(&self, state: &mut State, column: usize, key: Key) {
         let replica = &state.columns[column];
-        let report_key = (replica.seat.view, key, column as u8);
+        let report_key = (replica.layout_state.view, key, column as u8);
         let ballot = self.reported_ballot(replica, key);
         state.reports.insert(report_key, ballot);
     }
 
     /// The watermark of a replica after it has purged the row; `None` if it may not purge the row.
-    fn floor_after_purge(&self, state: &State, column: usize, key: Key) -> Option<Stamp> {
+    fn watermark_after_purge(&self, state: &State, column: usize, key: Key) -> Option<Stamp> {
         let replica = &state.columns[column];
         let cell = &replica.rows[usize::from(key.0)];
         let tombstone = tombstone_ballot(cell)?;
-        let view = replica.seat.view;
+        let view = replica.layout_state.view;
         let knowledge = self.knowledge(view);
         let mut reports = Reports::new(knowledge.replica_sets::<Sound>(PARTITION, view));
         let sync_activity = self.sync_activity(state, column);
@@ -122,7 +126,7 @@ impl World {
         }
         let is_allowed = self.protocol.allow(&reports, tombstone);
         self.protocol
-            .floor_after_purge(cell, replica.floor, tombstone)
+            .watermark_after_purge(cell, replica.watermark, tombstone)
             .filter(|_| is_allowed)
     }
 
@@ -154,7 +158,7 @@ impl World {
             false => self.reported_ballot(replica, key),
         };
         columns
-            .map(|(index, replica)| (replica.seat.view, index, ballot_of(replica)))
+            .map(|(index, replica)| (replica.layout_state.view, index, ballot_of(replica)))
             .collect()
     }
 
@@ -177,25 +181,25 @@ impl World {
     }
 
     pub(super) fn purge(&self, state: &mut State, column: usize, key: Key) {
-        let Some(floor) = self.floor_after_purge(state, column, key) else {
+        let Some(watermark) = self.watermark_after_purge(state, column, key) else {
             return;
         };
         let has_transitions = self.has_transitions();
         let replica = state.column(column);
         let cell = std::mem::take(&mut replica.rows[usize::from(key.0)]);
-        replica.floor = floor;
+        replica.watermark = watermark;
         if has_transitions {
             state.ghost.forgotten.insert((key, cell.ballot()));
         }
     }
 
     /// Raises the purge watermark of a syncing node, which then starts to serve requests.
-    pub(super) fn raise_floor(&self, state: &mut State, op: usize, floor: Stamp) {
+    pub(super) fn raise_watermark(&self, state: &mut State, op: usize, watermark: Stamp) {
         let Some(column) = self.sync_column(op) else { return };
         let replica = state.column(column);
-        replica.floor = replica.floor.max(floor);
+        replica.watermark = replica.watermark.max(watermark);
         if self.collection != Collection::Off {
-            replica.seat.raised = replica.seat.entered;
+            replica.layout_state.raised = replica.layout_state.entered;
         }
     }
 
@@ -203,8 +207,10 @@ impl World {
     pub(super) fn after_purge(&self, replica: &Column, key: Key) -> Option<(Cell<RowValue>, Stamp)> {
         let cell = &replica.rows[usize::from(key.0)];
         let tombstone = tombstone_ballot(cell).filter(|_| self.collection != Collection::Off)?;
-        let floor = self.protocol.floor_after_purge(cell, replica.floor, tombstone)?;
-        Some((Cell::default(), floor))
+        let watermark = self
+            .protocol
+            .watermark_after_purge(cell, replica.watermark, tombstone)?;
+        Some((Cell::default(), watermark))
     }
 
     /// The ballot that a replica reports for a row. Like every reply, a report waits until its contents are durable.
@@ -212,8 +218,8 @@ impl World {
         let cell = &replica.rows[usize::from(key.0)];
         if !is_durable(replica, key) {
             Stamp::ZERO
-        } else if self.protocol.lacks(Flaw::FloorTakenForReport) {
-            cell.ballot_or_floor(replica.floor)
+        } else if self.protocol.has_flaw(Flaw::FloorTakenForReport) {
+            cell.ballot_or_watermark(replica.watermark)
         } else {
             tombstone::report(cell)
         }
@@ -221,14 +227,14 @@ impl World {
 
     /// Drops the reports for views that all live nodes have left.
     pub(super) fn drop_obsolete_reports(&self, state: &mut State) {
-        if state.reports.is_empty() || self.protocol.lacks(Flaw::ReportsKeptAcrossViews) {
+        if state.reports.is_empty() || self.protocol.has_flaw(Flaw::ReportsKeptAcrossViews) {
             return;
         }
         let views: Vec<View> = state
             .columns
             .iter()
             .filter(|replica| !replica.dead)
-            .map(|replica| replica.seat.view)
+            .map(|replica| replica.layout_state.view)
             .collect();
         let is_usable = |report_view: View| views.iter().any(|view| !report_view.is_behind(*view));
         let usable: BTreeMap<_, _> = state
@@ -246,6 +252,6 @@ fn is_durable(replica: &Column, key: Key) -> bool {
     let row = usize::from(key.0);
     replica.durable.get(row).is_none_or(|cell| *cell == replica.rows[row])
         && replica
-            .durable_seat
-            .is_none_or(|layout_state| layout_state == replica.seat)
+            .durable_layout_state
+            .is_none_or(|layout_state| layout_state == replica.layout_state)
 }

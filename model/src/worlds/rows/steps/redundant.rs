@@ -22,7 +22,7 @@ impl World {
         let replica = &state.columns[column];
         let call = running.call.clone()?;
         let is_open =
-            matches!(call, Call::Pull(_)) || self.is_open(replica) || replica.seat.view.is_behind(running.view);
+            matches!(call, Call::Pull(_)) || self.is_open(replica) || replica.layout_state.view.is_behind(running.view);
         if !can_reply(replica) || !self.is_recipient(running, column) || !is_open {
             return None;
         }
@@ -87,19 +87,19 @@ impl World {
     /// Whether the current phase of an operation can no longer reach a quorum.
     fn cannot_reach_quorum(&self, state: &State, op: usize) -> bool {
         let Some(running) = state.running(op) else { return false };
-        if self.protocol.lacks(Flaw::AnswersKeptAcrossViews) {
+        if self.protocol.has_flaw(Flaw::AnswersKeptAcrossViews) {
             return false;
         }
         let pending_reply = |column: usize| match &state.columns[column].slots[op] {
             slot @ Slot::Replying(_) => Some(slot.clone()),
             Slot::Open => Some(Slot::Replying(self.current_reply(state, op, column)?.0)),
-            Slot::Served | Slot::Answered(_) => None,
+            Slot::Served | Slot::Replied(_) => None,
         };
         let mut coordinator = running.coordinator.fork();
         !(0..state.columns.len()).any(|column| match pending_reply(column) {
             Some(slot) if is_positive(&slot) => {
                 let Slot::Replying(reply) = slot else { return false };
-                coordinator.on_answer(running.round, World::node(column), reply) != Move::Wait
+                coordinator.on_call_reply(running.round, World::node(column), reply) != Move::Wait
             }
             Some(_) | None => false,
         })
@@ -118,9 +118,9 @@ impl World {
             is_read
                 && (0..state.columns.len()).any(|column| match &state.columns[column].slots[op] {
                     Slot::Replying(reply) => {
-                        coordinator.on_answer(running.round, World::node(column), reply.clone()) != Move::Wait
+                        coordinator.on_call_reply(running.round, World::node(column), reply.clone()) != Move::Wait
                     }
-                    Slot::Open | Slot::Served | Slot::Answered(_) => false,
+                    Slot::Open | Slot::Served | Slot::Replied(_) => false,
                 })
         })
     }

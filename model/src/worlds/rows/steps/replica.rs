@@ -36,7 +36,7 @@ impl World {
             .expect("only running operations are served");
         if running.after.is_none() {
             running.after = Some(definite);
-            running.floor = newest_returned;
+            running.watermark = newest_returned;
         }
         let (view, audience) = (running.view, running.audience);
         let call = running.call.clone().expect("an operation that is served has a request");
@@ -60,7 +60,11 @@ impl World {
             Call::Row(key, request) => {
                 // A coordinator requests the body from one replica, and only the metadata from the others.
                 let is_head = matches!(request, Request::Read(_)) && !with_body && self.body != Body::Absent;
-                let request = if is_head { &Request::Read(Fetch::Head) } else { request };
+                let request = if is_head {
+                    &Request::Read(Fetch::Metadata)
+                } else {
+                    request
+                };
                 self.serve_row(index, replica, view, *key, request).map(CallReply::Row)
             }
             Call::Scan(from) => (self.fence_request(index, replica, view, &call))
@@ -70,7 +74,7 @@ impl World {
                     Pull::Rows(from) => PullReply::Rows(self.pull_page(replica, *from)),
                     Pull::Summary => PullReply::Summary(Summary {
                         tree: self.digest_tree(index, replica),
-                        floor: replica.floor,
+                        watermark: replica.watermark,
                     }),
                 })
             }),
@@ -130,13 +134,13 @@ impl World {
             },
         );
         let requested = rows.filter(|(key, _)| *key >= from && !is_excluded(key));
-        pulled_rows(requested, replica.floor, self.page_limit)
+        pulled_rows(requested, replica.watermark, self.page_limit)
     }
 
     /// The operations that have a definite result, as a bit set.
     pub(crate) fn definite_operations(&self, state: &State) -> u16 {
         let is_definite = |op: &Op| match &op.progress {
-            Progress::Told { outcome, .. } => !matches!(outcome, Outcome::Unknown | Outcome::Nothing),
+            Progress::Responded { outcome, .. } => !matches!(outcome, Outcome::Unknown | Outcome::Nothing),
             Progress::Waiting | Progress::Running(_) => false,
         };
         let bits = state.ops.iter().enumerate().filter(|(_, op)| is_definite(op));
@@ -178,7 +182,7 @@ impl World {
         key: Key,
         value: &Accepted<RowValue>,
     ) -> Result<CopyOutcome, Rejection> {
-        let (view, operation) = (replica.seat.view, Operation::Copy { value, mover: None });
+        let (view, operation) = (replica.layout_state.view, Operation::Copy { value, mover: None });
         let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, operation);
         let served = self.with_view(index, replica, (view, false), step)?;
         if served.transaction.is_some() && !fits(replica, &Request::Write(value.clone())) {
@@ -202,7 +206,7 @@ impl World {
             cell: &replica.rows[usize::from(key.0)],
             gate: self.gate_of_row(replica, key),
             openness: self.openness(replica),
-            floor: replica.floor,
+            watermark: replica.watermark,
             corrupt_ceiling: is_corrupt(replica, key).then(|| ceiling(replica)),
             has_corrupt_body: false,
             is_sole_replica: self.replicas == 1,
@@ -223,7 +227,7 @@ impl World {
     pub(crate) fn stored_row(&self, replica: &Column, key: Key) -> StoredRow<RowValue> {
         StoredRow {
             cell: replica.rows[usize::from(key.0)].clone(),
-            floor: replica.floor,
+            watermark: replica.watermark,
             gate: self.gate_of_row(replica, key),
         }
     }
@@ -310,37 +314,37 @@ impl World {
     /// ballots never decrease.
     pub(super) fn may_matter(&self, index: usize, column: &Column, late: &(View, Key, Request<RowValue>)) -> bool {
         let (view, key, request) = late;
-        let (rows, mut floor) = if column.durable.is_empty() {
-            (&column.rows, column.floor)
+        let (rows, mut watermark) = if column.durable.is_empty() {
+            (&column.rows, column.watermark)
         } else {
-            (&column.durable, column.durable_floor)
+            (&column.durable, column.durable_watermark)
         };
         let mut cell = rows[usize::from(key.0)].clone();
         if self.has_transitions() {
-            let layout_state = column.durable_seat.unwrap_or(column.seat);
+            let layout_state = column.durable_layout_state.unwrap_or(column.layout_state);
             let mut future = column.clone();
-            future.seat = layout_state;
+            future.layout_state = layout_state;
             let admission = self.fence_request(index, &mut future, *view, &Call::Row(*key, request.clone()));
             if admission.is_err_and(|rejection| rejection != Rejection::Refused(Refusal::Entering)) {
                 return false;
             }
-            if future.seat.entered != layout_state.entered {
-                (cell, floor) = (Cell::default(), future.floor);
+            if future.layout_state.entered != layout_state.entered {
+                (cell, watermark) = (Cell::default(), future.watermark);
             }
             if self.script.keys() > 1 || self.collection == Collection::OthersToo {
                 // Other rows may have raised the purge watermark, and a sync can still copy in a value below it. The
                 // watermark is therefore ignored.
-                floor = Stamp::ZERO;
+                watermark = Stamp::ZERO;
             }
         }
-        let changes_row = |cell: Cell<RowValue>, floor| {
+        let changes_row = |cell: Cell<RowValue>, watermark| {
             let gate = GateState::default();
-            self.evaluate(&StoredRow { cell, floor, gate }, request)
+            self.evaluate(&StoredRow { cell, watermark, gate }, request)
                 .changed
                 .is_some()
         };
         let after_purge = self.after_purge(column, *key);
-        changes_row(cell, floor) || after_purge.is_some_and(|(cell, floor)| changes_row(cell, floor))
+        changes_row(cell, watermark) || after_purge.is_some_and(|(cell, watermark)| changes_row(cell, watermark))
     }
 }
 
@@ -352,7 +356,7 @@ fn commit(
 ) -> replica::Reply<RowValue, RowValue> {
     if let Some(transaction) = served.transaction {
         if transaction.replaces_corrupt_row {
-            replica.seat.standing = Disk::Whole;
+            replica.layout_state.standing = Disk::Whole;
         }
         for change in transaction.changes.as_slice() {
             replica.rows[usize::from(key.0)] = change.after.clone();

@@ -54,7 +54,7 @@ impl Stride {
     }
 
     fn involves(&self, op: u8) -> bool {
-        let involves_op = |action: &Action| matches!(action, Action::Serve { op: other, .. } | Action::Hear { op: other, .. } if *other == op);
+        let involves_op = |action: &Action| matches!(action, Action::Serve { op: other, .. } | Action::Receive { op: other, .. } if *other == op);
         self.steps.iter().any(involves_op)
     }
 }
@@ -124,7 +124,7 @@ impl World {
                     false
                 }
                 // These are found by `receive_until_progress`, together with the replies that precede them.
-                Action::Hear { .. } | Action::Patience { .. } | Action::GiveUp { .. } => false,
+                Action::Receive { .. } | Action::StragglerTimeout { .. } | Action::GiveUp { .. } => false,
                 Action::Learn { .. } | Action::Retire { .. } => {
                     learner.is_none() && self.is_observable(&from.end, action)
                 }
@@ -192,10 +192,10 @@ impl World {
         let mut actions = Vec::new();
         self.operation_actions(&from.end, op.into(), &mut actions);
         for action in actions {
-            if matches!(action, Action::Patience { .. } | Action::GiveUp { .. }) && learner.is_none() {
+            if matches!(action, Action::StragglerTimeout { .. } | Action::GiveUp { .. }) && learner.is_none() {
                 reachable.strides.extend(from.then(self, action));
             }
-            let (Action::Hear { column, .. } | Action::Serve { column, .. }) = action else {
+            let (Action::Receive { column, .. } | Action::Serve { column, .. }) = action else {
                 continue;
             };
             let served = if matches!(action, Action::Serve { .. }) {
@@ -203,11 +203,11 @@ impl World {
             } else {
                 Some(from.clone())
             };
-            let received = served.and_then(|served| served.then(self, Action::Hear { op, column }));
+            let received = served.and_then(|served| served.then(self, Action::Receive { op, column }));
             let Some(received) = received else { continue };
             if matches!(
                 received.end.columns[usize::from(column)].slots[usize::from(op)],
-                Slot::Answered(_)
+                Slot::Replied(_)
             ) {
                 if visited.insert(digest(&received.end)) {
                     self.receive_until_progress(&received, learner, op, visited, reachable);
@@ -253,7 +253,7 @@ impl World {
     fn follow<'a>(&self, start: &Stride, mut steps: impl Iterator<Item = &'a Action>) -> Option<Stride> {
         steps.try_fold(start.clone(), |from, action| {
             let mut actions = Vec::new();
-            if let Action::Serve { op, .. } | Action::Hear { op, .. } = action {
+            if let Action::Serve { op, .. } | Action::Receive { op, .. } = action {
                 self.operation_actions(&from.end, usize::from(*op), &mut actions);
             } else {
                 self.enabled_actions(&from.end, &mut actions);
@@ -271,12 +271,12 @@ impl World {
 
 /// Whether no request can distinguish two states of a replica.
 fn is_indistinguishable(last: &Column, next: &Column) -> bool {
-    last.seat == next.seat && has_same_contents(last, next)
+    last.layout_state == next.layout_state && has_same_contents(last, next)
 }
 
 /// As `is_indistinguishable`, but ignoring the knowledge of layouts, which the request itself may have supplied.
 fn has_same_contents(last: &Column, next: &Column) -> bool {
-    last.floor == next.floor && last.rows == next.rows && last.late == next.late
+    last.watermark == next.watermark && last.rows == next.rows && last.late == next.late
 }
 
 /// The hash by which a search identifies a state.

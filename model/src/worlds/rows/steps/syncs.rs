@@ -56,7 +56,7 @@ impl World {
 
     fn view_change(&self, view: View, column: usize, replica: &Column) -> ViewChange {
         let knowledge = self.knowledge(view);
-        let health = match replica.seat.standing {
+        let health = match replica.layout_state.standing {
             Disk::Whole | Disk::CorruptRow | Disk::Full => Health::Whole,
             Disk::Damaged => Health::Damaged,
         };
@@ -78,7 +78,7 @@ impl World {
 
     fn update_sync(&self, state: &mut State, op: usize, column: usize) {
         let replica = &state.columns[column];
-        let layout_state = replica.seat;
+        let layout_state = replica.layout_state;
         let is_behind = layout_state.synced < layout_state.view.hi || layout_state.standing == Disk::Damaged;
         let is_due = !replica.dead && is_behind && self.is_replica_in(layout_state.view.hi, column);
         let view = state.running(op).map(|running| running.view);
@@ -92,7 +92,7 @@ impl World {
 
     fn start_sync(&self, state: &mut State, op: usize, column: usize) {
         let replica = &state.columns[column];
-        let layout_state = replica.seat;
+        let layout_state = replica.layout_state;
         let mut coordinator = self
             .protocol
             .syncer(self.view_change(layout_state.view, column, replica));
@@ -107,7 +107,7 @@ impl World {
             stamp,
             retries: state.ops[op].spent,
             after: Some(0),
-            floor: Stamp::ZERO,
+            watermark: Stamp::ZERO,
             pending: None,
             raised: false,
         });
@@ -117,7 +117,7 @@ impl World {
     fn restart_sync(&self, state: &mut State, op: usize, column: usize) {
         let mut coordinator = self.replay_round(state, op);
         let replica = &state.columns[column];
-        let view = replica.seat.view;
+        let view = replica.layout_state.view;
         let change = self.view_change(view, column, replica);
         let Some(running) = state.running_mut(op) else { return };
         running.view = view;
@@ -152,9 +152,9 @@ impl World {
             return;
         };
         let replica = state.column(column);
-        replica.seat.synced = replica.seat.synced.max(hi);
-        if replica.seat.standing == Disk::Damaged {
-            replica.seat.standing = Disk::Whole;
+        replica.layout_state.synced = replica.layout_state.synced.max(hi);
+        if replica.layout_state.standing == Disk::Damaged {
+            replica.layout_state.standing = Disk::Whole;
         }
         flush(replica);
         self.stop_sync(state, op, 0);

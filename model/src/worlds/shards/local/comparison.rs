@@ -106,8 +106,8 @@ impl Comparer {
             (_, Event::Crash | Event::NewView) => true,
             (_, Event::Start) => self.send(context, Call::Digest(weakest_digests())),
             (Phase::Digests(summaries), Event::Reply(from, Reply::Tree(tree))) => {
-                let floor = Stamp::ZERO;
-                summaries.insert(from, Summary { tree, floor });
+                let watermark = Stamp::ZERO;
+                summaries.insert(from, Summary { tree, watermark });
                 let summaries = summaries.clone();
                 self.compare(context, &summaries, false)
             }

@@ -89,7 +89,7 @@ impl ShardWorld {
             for row in rows.into_iter().flatten() {
                 let request = StepRequest {
                     view: replica.view,
-                    needs_floor: true,
+                    needs_watermark: true,
                     header: header.as_ref(),
                     row: Some(row),
                     operation: Operation::Report(Fetch::Full),

@@ -156,7 +156,8 @@ impl AttemptWorld {
                 recording.on_appended();
             }
             (RecordingStep::VerifySource, Some(source)) => {
-                let found = (state.replicas).run(excluded, attempt.stamp.by, Command::GetVersion(source, Fetch::Head));
+                let found =
+                    (state.replicas).run(excluded, attempt.stamp.by, Command::GetVersion(source, Fetch::Metadata));
                 recording.on_source(matches!(found, Outcome::Found(Some(_))));
             }
             _ => {}

@@ -256,7 +256,7 @@ fn complete<V: Value, A: register::Attempt<V>>(
                     .find(|step| !matches!(step, register::Step::Wait))
                     .unwrap_or(register::Step::Wait)
             }
-            register::Step::Wait => attempt.on_patience(),
+            register::Step::Wait => attempt.on_straggler_timeout(),
         };
     }
 }

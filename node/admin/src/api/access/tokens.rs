@@ -183,7 +183,7 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
         secret_id: hex(&store.keychain().state().history().current().id().0),
     };
     let text = Blob::from(&to_json(&stored)[..]);
-    let last_write = old_entry.map(|entry| entry.made_by);
+    let last_write = old_entry.map(|entry| entry.written_by);
     if !store.change_entry(ENTRY_KIND, &name, last_write, Some(text)).await? {
         return Err(name_in_use_error());
     }
@@ -206,7 +206,7 @@ pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
     };
     let old_entry = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?;
     if !store
-        .change_entry(ENTRY_KIND, name, Some(old_entry.made_by), None)
+        .change_entry(ENTRY_KIND, name, Some(old_entry.written_by), None)
         .await?
     {
         let message = "the token was modified concurrently, so nothing was changed; retry the command";

@@ -206,7 +206,9 @@ async fn remove(context: &AdminContext, name: &str) -> Result<bool, AdminError> 
     let Some(entry) = store.entry(ENTRY_KIND, name).await? else {
         return Ok(false);
     };
-    let is_removed = store.change_entry(ENTRY_KIND, name, Some(entry.made_by), None).await?;
+    let is_removed = store
+        .change_entry(ENTRY_KIND, name, Some(entry.written_by), None)
+        .await?;
     is_removed.then_some(true).ok_or_else(conflict_error)
 }
 
@@ -222,7 +224,7 @@ async fn update(
             .as_ref()
             .and_then(|entry| serde_json::from_slice(&entry.text).ok()),
     )?;
-    let (last_write, text) = (entry.map(|entry| entry.made_by), Blob::from(&to_json(&backup)[..]));
+    let (last_write, text) = (entry.map(|entry| entry.written_by), Blob::from(&to_json(&backup)[..]));
     let is_written = store.change_entry(ENTRY_KIND, name, last_write, Some(text)).await?;
     is_written.then_some(backup).ok_or_else(conflict_error)
 }

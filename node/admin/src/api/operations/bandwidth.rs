@@ -111,7 +111,7 @@ async fn read_limits(context: &AdminContext) -> Result<(BandwidthLimits, Option<
             format!("cannot parse the stored limits ({error}); upgrade this node to the version that set them");
         admin_error(StatusCode::CONFLICT, message)
     })?;
-    Ok((limits, Some(entry.made_by)))
+    Ok((limits, Some(entry.written_by)))
 }
 
 /// Rejects a misspelt zone, whose limit would have no effect.

@@ -249,7 +249,7 @@ async fn attempt(
         Err(error) => return Ok((JoinState::Cancelled, error.message)),
     };
     // A join that has waited for a long time must not leave out the node that it waits for.
-    staged.away = Some(OfflinePolicy::Keep);
+    staged.offline = Some(OfflinePolicy::Keep);
     if load_staged(context)?
         .nodes
         .keys()
@@ -321,7 +321,7 @@ fn not_connected(id: &str) -> (JoinState, String) {
 
 /// The reason why a node could not store the data of this layout, if one is known.
 async fn space_obstacle(context: &AdminContext, preview: &Preview) -> Option<String> {
-    if let Some(node) = preview.room.too_small.first() {
+    if let Some(node) = preview.capacity_check.too_small.first() {
         let (id, missing) = (node.id.to_string(), format_bytes(node.lacking_bytes));
         return Some(format!("node {id:.16} needs {missing} more capacity"));
     }
@@ -340,7 +340,7 @@ async fn space_obstacle(context: &AdminContext, preview: &Preview) -> Option<Str
         .copies
         .counted
         .bytes;
-    let directories = status.storage.block_folders.iter();
+    let directories = status.storage.block_dirs.iter();
     let free = directories
         .filter_map(|directory| directory.free_bytes)
         .reduce(u64::saturating_add)?;

@@ -35,7 +35,7 @@ pub(in crate::layout) fn check(
         let is_incomplete = |partition: &Partition| {
             next.is_block_partition(*partition) && next.holds(member.id, *partition) && !has_fragments(*partition)
         };
-        let incomplete = Vec::from_iter(condition.without_room.iter().copied().filter(is_incomplete));
+        let incomplete = Vec::from_iter(condition.without_capacity.iter().copied().filter(is_incomplete));
         if incomplete.is_empty() {
             continue;
         }

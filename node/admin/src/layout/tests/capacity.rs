@@ -46,7 +46,10 @@ fn oversized_partition_is_accepted_if_its_nodes_have_capacity() {
     let sizes = sizes_of(draft.next.partitions().map(size));
     let preview = draft.preview(&sizes);
     assert!(preview.usable_bytes_after < preview.usable_bytes_before);
-    assert_eq!((preview.room.too_small.len(), preview.room.uncounted), (0, 0));
+    assert_eq!(
+        (preview.capacity_check.too_small.len(), preview.capacity_check.uncounted),
+        (0, 0)
+    );
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }
 
@@ -58,8 +61,16 @@ fn uncounted_partitions_are_assumed_to_have_the_average_size() {
     let sizes = sizes_of(counted.map(|partition| (partition, 10 * GIB)));
     let preview = draft.preview(&sizes);
     // With its rows and blocks, a partition has 20 GiB. 48 partitions fit in 1 TiB, but 64 do not.
-    let shortfalls: Vec<u64> = preview.room.too_small.iter().map(|node| node.lacking_bytes).collect();
-    assert_eq!((shortfalls, preview.room.lacking_bytes_now), (vec![256 * GIB; 3], 0));
+    let shortfalls: Vec<u64> = preview
+        .capacity_check
+        .too_small
+        .iter()
+        .map(|node| node.lacking_bytes)
+        .collect();
+    assert_eq!(
+        (shortfalls, preview.capacity_check.lacking_bytes_now),
+        (vec![256 * GIB; 3], 0)
+    );
     let error = check_capacity(&draft, &sizes).unwrap_err();
     for fragment in [
         "768 GiB",
@@ -93,9 +104,14 @@ fn layout_that_reduces_an_existing_shortfall_is_accepted() {
     );
     let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, 12 * GIB)));
     let preview = draft.preview(&sizes);
-    let shortfalls: Vec<u64> = preview.room.too_small.iter().map(|node| node.lacking_bytes).collect();
+    let shortfalls: Vec<u64> = preview
+        .capacity_check
+        .too_small
+        .iter()
+        .map(|node| node.lacking_bytes)
+        .collect();
     assert_eq!(
-        (shortfalls, preview.room.lacking_bytes_now),
+        (shortfalls, preview.capacity_check.lacking_bytes_now),
         (vec![128 * GIB; 4], 3 * 512 * GIB)
     );
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
@@ -106,7 +122,7 @@ fn preview_compares_the_data_to_copy_with_the_free_space_of_each_kind_of_disk() 
     use DiskContents::{Blocks, Data};
     let draft = shrinking_draft();
     let disk = |holds, free_gib: u64| DiskReport {
-        folder: String::new(),
+        directory: String::new(),
         holds,
         size_bytes: Some(100 * GIB),
         free_bytes: Some(free_gib * GIB),

@@ -75,7 +75,7 @@ impl Cluster {
         let config = |factor: u8| Change::Config {
             replication_factor: Some(factor),
             zone_redundancy: None,
-            away: None,
+            offline: None,
         };
         let lower_to = |nodes: u8| (nodes < before).then(|| config(nodes));
         let (mut lost, mut wanted) = (BTreeSet::new(), self.wanted);

@@ -230,7 +230,7 @@ fn staged_changes_accumulate_and_survive_a_restart() {
     let config = |replication_factor, zone_redundancy| Change::Config {
         replication_factor,
         zone_redundancy,
-        away: None,
+        offline: None,
     };
     fixture.stage(config(Some(2), None)).unwrap();
     fixture.stage(config(None, Some("1".parse().unwrap()))).unwrap();
@@ -277,7 +277,7 @@ fn invalid_changes_are_rejected_with_the_next_step() {
     let empty_change = Change::Config {
         replication_factor: None,
         zone_redundancy: None,
-        away: None,
+        offline: None,
     };
     assert_eq!(fixture.stage(empty_change), Err(StagedError::Nothing));
     let invalid_zone = fixture.assign(&prefix(4), Some("a\nb"), Some(STORAGE));

@@ -39,7 +39,7 @@ fn replace(old: u8, new: u8) -> Value {
 
 fn disk(free_bytes: u64) -> DiskReport {
     DiskReport {
-        folder: String::new(),
+        directory: String::new(),
         holds: DiskContents::Data,
         size_bytes: Some(TIB),
         free_bytes: Some(free_bytes),
@@ -250,7 +250,7 @@ fn code_is_rejected_if_it_cannot_free_the_space_of_a_full_node() {
         let draft = fixture.plan(requests).unwrap();
         let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, GIB)));
         let condition = Condition {
-            without_room: draft.next.block_partitions().collect(),
+            without_capacity: draft.next.block_partitions().collect(),
             disks: vec![disk(0)],
             stored_bytes: Some(stored_gib * GIB),
             ..Condition::default()

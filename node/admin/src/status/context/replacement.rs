@@ -17,7 +17,7 @@ impl AdminContext {
     pub(super) fn readiness(&self, health: Health) -> Health {
         match health {
             // Nodes that are set up by hand have an operator who decides when to continue.
-            Health::Well(_) if self.has_predecessor() && was_discovered(&self.inner.components.data_folder) => {
+            Health::Well(_) if self.has_predecessor() && was_discovered(&self.inner.components.data_dir) => {
                 Health::Unwell(NOT_READY_REASON.to_owned())
             }
             health @ (Health::Well(_) | Health::Unwell(_)) => health,

@@ -208,7 +208,7 @@ impl AdminContext {
         let redundancy = &survey.redundancy;
         let mut status = Status {
             id: components.name.to_string(),
-            data_folder: components.data_folder.display().to_string(),
+            data_dir: components.data_dir.display().to_string(),
             uptime_seconds: self.uptime().as_secs(),
             health: health_status(self.health_with(&votes)),
             odd: find_mismatch(&nodes, components.standing.clock_differs_us().is_some()),
@@ -267,7 +267,7 @@ pub(super) fn surveyed_status(
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         id: String::new(),
-        data_folder: String::new(),
+        data_dir: String::new(),
         uptime_seconds: 0,
         health: health_status(Health::Well(String::new())),
         layout: layout_status(&snapshot.peer.knowledge),
@@ -322,7 +322,7 @@ pub(super) fn surveyed_facts(
         }
     }
     let unusable: BTreeSet<_> = (redundancy.lacks.iter())
-        .filter(|missing| matches!(missing.why, Reason::OldCopy | Reason::Away))
+        .filter(|missing| matches!(missing.why, Reason::OldCopy | Reason::Offline))
         .map(|missing| missing.node)
         .collect_tree();
     let offline_replicas = missing_system_replicas(snapshot, &votes.connected).into_iter();

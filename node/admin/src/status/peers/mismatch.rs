@@ -129,11 +129,11 @@ mod tests {
             address: None,
             state,
             round_trip_ms: None,
-            last_heard_ms: None,
+            last_seen_ms: None,
             connections_lost: 0,
             problem: None,
             differs,
-            answered_by: None,
+            replied_by: None,
         }
     }
 

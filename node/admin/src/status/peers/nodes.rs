@@ -70,12 +70,12 @@ pub(crate) fn nodes(
     let status = |listed: ListedNode<'_>| {
         let peer = peers.get(&listed.name.key).copied();
         let no_role = NoRole::of(knowledge, listed.name.id());
-        let answered_by = peer.and_then(|peer| peer.taken.as_ref()).map(|conflict| {
+        let replied_by = peer.and_then(|peer| peer.taken.as_ref()).map(|conflict| {
             let name = names.get(&conflict.by).map(NodeName::to_string);
             name.unwrap_or_else(|| conflict.by.to_string())
         });
         NodeStatus {
-            answered_by,
+            replied_by,
             ..node_status(listed, no_role, peer)
         }
     };
@@ -99,7 +99,7 @@ pub(crate) fn nodes(
 /// Describes the problem and the next step if a different node responds at this node's address. `options` is appended
 /// to the suggested commands.
 pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
-    let other = node.answered_by.as_ref()?;
+    let other = node.replied_by.as_ref()?;
     let is_other_unassigned = nodes
         .iter()
         .any(|node| node.id == *other && node.role == NodeRole::None);
@@ -139,11 +139,11 @@ fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pe
         }),
         state: listed.state,
         round_trip_ms: None,
-        last_heard_ms: None,
+        last_seen_ms: None,
         connections_lost: 0,
         problem: (listed.state == LinkState::NoAddress).then(|| NO_ADDRESS.to_owned()),
         differs: None,
-        answered_by: None,
+        replied_by: None,
     };
     if let Some(peer) = peer {
         let lanes = [&peer.control, &peer.bulk];
@@ -152,7 +152,7 @@ fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pe
             .map(|lane| link_state(&lane.state))
             .fold(LinkState::Connected, worse);
         status.round_trip_ms = peer.round_trip.map(|time| (time.as_secs_f64() * 1e6).round() / 1e3);
-        status.last_heard_ms = lanes.iter().filter_map(|lane| idle_ms(lane)).min();
+        status.last_seen_ms = lanes.iter().filter_map(|lane| idle_ms(lane)).min();
         status.connections_lost = lanes.iter().map(|lane| connections_lost(lane)).sum();
         status.problem = lanes.iter().find_map(|lane| problem(lane));
         status.differs = lanes.iter().find_map(|lane| differing_setting(lane));

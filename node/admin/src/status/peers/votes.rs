@@ -9,7 +9,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::{Condition, ConditionReply, Coordinator, DiskContents, DiskReport, DiskState, Reason};
 use trellis_link::PeerId;
 use trellis_spec::date::Trust;
-use trellis_storage::FOLDER_FORMAT;
+use trellis_storage::DATA_FORMAT;
 
 use crate::status::NodeStatus;
 use crate::status::redundancy::survey::Survey;
@@ -137,11 +137,11 @@ impl Fault {
     fn reported(condition: &Condition) -> Option<Self> {
         let is_stalled = |disk: &DiskReport| disk.holds == DiskContents::Data && disk.state == DiskState::Stalled;
         // A store without a disk reports a format above all real ones.
-        let format = condition.folder_format.min(condition.reads_format);
+        let format = condition.data_format.min(condition.reads_format);
         let faults = [
             (condition.is_excluded, Fault::Excluded),
             (condition.closed.is_some(), Fault::Closed),
-            (format > Some(FOLDER_FORMAT), Fault::NewerFormat),
+            (format > Some(DATA_FORMAT), Fault::NewerFormat),
             (condition.disks.iter().any(is_stalled), Fault::Stalled),
         ];
         faults.into_iter().find_map(|(applies, fault)| applies.then_some(fault))
@@ -178,13 +178,13 @@ mod tests {
     #[test]
     fn connected_node_counts_only_for_the_requests_that_it_serves() {
         let disk = |holds: &str, state: &str| json!({"disks": [{"folder": "/data", "holds": holds, "state": state}]});
-        let format = |stored: u32| json!({"folder_format": stored, "reads_format": FOLDER_FORMAT + 1});
+        let format = |stored: u32| json!({"folder_format": stored, "reads_format": DATA_FORMAT + 1});
         for (condition, expected) in [
             (json!({}), [true, true]),
             (json!({"is_excluded": true}), [false, false]),
             (json!({"closed": "I/O error"}), [false, false]),
-            (format(FOLDER_FORMAT), [true, true]),
-            (format(FOLDER_FORMAT + 1), [false, false]),
+            (format(DATA_FORMAT), [true, true]),
+            (format(DATA_FORMAT + 1), [false, false]),
             (disk("data", "stalled"), [true, false]),
             (disk("blocks", "stalled"), [true, true]),
             (disk("data", "nearly-full"), [true, true]),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trellis_cluster::{Reason, Redundancy};
 use trellis_env::CollectTree;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
@@ -39,7 +39,7 @@ impl Completeness {
     }
 
     pub(crate) fn includes(&self, node: NodeId, partition: Partition) -> bool {
-        let is_verified = lacks(NodeFlaw::FullUnseen) || !self.incomplete.contains(&(node, partition));
+        let is_verified = has_flaw(NodeFlaw::FullUnseen) || !self.incomplete.contains(&(node, partition));
         is_verified && self.reporters.contains(&node)
     }
 }

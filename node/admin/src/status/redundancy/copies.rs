@@ -35,7 +35,8 @@ pub struct CopiesStatus {
     pub partitions: u64,
     /// The number of partitions whose replicas are all verified to be in sync.
     #[serde(default)]
-    pub partitions_whole: u64,
+    #[serde(rename = "partitions_whole")]
+    pub partitions_complete: u64,
     /// The number of partitions with fewer in-sync replicas than the replication factor.
     pub partitions_below: u64,
     /// The number of partitions in `partitions_below` that are unverified, but not known to be missing data.
@@ -86,10 +87,12 @@ pub struct NodeMissingData {
     pub cannot_reach: Vec<String>,
     /// How long the affected node has been unreachable from this node. Null if it is reachable.
     #[serde(default)]
-    pub away_seconds: Option<u64>,
+    #[serde(rename = "away_seconds")]
+    pub offline_seconds: Option<u64>,
     /// Whether the node has been offline long enough to be left out of the next layout.
     #[serde(default)]
-    pub is_long_away: bool,
+    #[serde(rename = "is_long_away")]
+    pub is_long_offline: bool,
 }
 
 /// A partition with fewer in-sync replicas than the replication factor.
@@ -216,7 +219,7 @@ fn build_status(
     let absence = |missing_data: &MissingCopies| {
         absences
             .get(&missing_data.node)
-            .filter(|_| missing_data.why == Reason::Away)
+            .filter(|_| missing_data.why == Reason::Offline)
     };
     let describe_missing = |missing_data: &MissingCopies| NodeMissingData {
         id: name(&missing_data.node),
@@ -226,11 +229,11 @@ fn build_status(
         missing: missing_data.missing,
         seconds_left: missing_data.left_s,
         cannot_reach: match redundancy.nodes.get(&missing_data.node) {
-            Some(report) if missing_data.why == Reason::Outdated => report.away.iter().map(name).collect(),
+            Some(report) if missing_data.why == Reason::Outdated => report.offline.iter().map(name).collect(),
             Some(_) | None => Vec::new(),
         },
-        away_seconds: absence(missing_data).map(|absence| absence.since.as_secs()),
-        is_long_away: absence(missing_data).is_some_and(|absence| absence.is_long),
+        offline_seconds: absence(missing_data).map(|absence| absence.since.as_secs()),
+        is_long_offline: absence(missing_data).is_some_and(|absence| absence.is_long),
     };
     let replica = |(node, reason, missing): &(NodeId, Reason, Missing)| ReplicaCopies {
         id: name(node),
@@ -255,7 +258,7 @@ fn build_status(
         full_until_seconds_ago: full_until_ms.map(seconds_ago),
         blocks_read_since_seconds_ago: redundancy.scrubbed_since_us().map(|us| seconds_ago(us / 1000)),
         partitions: redundancy.partitions,
-        partitions_whole: redundancy.partitions.saturating_sub(redundancy.below.len() as u64),
+        partitions_complete: redundancy.partitions.saturating_sub(redundancy.below.len() as u64),
         partitions_below: redundancy.below.len() as u64,
         partitions_outdated: redundancy.outdated,
         worst_missing: redundancy.worst_missing,

@@ -145,7 +145,8 @@ pub struct Stuck {
     /// The total number of partitions.
     pub of: u64,
     /// The nodes that store those partitions and are not connected.
-    pub away: Vec<NodeName>,
+    #[serde(rename = "away")]
+    pub offline: Vec<NodeName>,
 }
 
 /// A number of row and block partition replicas, and how many of them are synced.

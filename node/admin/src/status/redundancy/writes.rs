@@ -42,7 +42,11 @@ fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
         (status.nodes.iter()).filter(|node| matches!(node.state, LinkState::ThisNode | LinkState::Connected));
     let mut nodes: BTreeSet<&str> = connected.map(|node| node.id.as_str()).collect_tree();
     let mut has_disk_report = BTreeSet::new();
-    for node in status.disks.iter().filter(|node| node.told == DiskReportState::Told) {
+    for node in status
+        .disks
+        .iter()
+        .filter(|node| node.report_state == DiskReportState::Reported)
+    {
         has_disk_report.insert(&node.id);
         if !can_store(&node.disks, data) {
             nodes.remove(node.id.as_str());

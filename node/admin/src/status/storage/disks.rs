@@ -1,6 +1,6 @@
 //! Monitors this node's disks, and converts the disk reports of all nodes for the status.
 //!
-//! The field `how` is the state of a block directory. One that is `Away` is missing, and one that is `Emptied` is
+//! The field `how` is the state of a block directory. One that is `Offline` is missing, and one that is `Emptied` is
 //! temporarily out of use, which a disk report calls `Resting`.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use trellis_env::size::format_bytes;
 use trellis_env::{CollectTree, Env};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{
-    BlockDirectoryInfo, BlockFiles, DiskRows, FolderState, Inodes, Rows, SpaceClass, StorageFault, WriteAdmission,
+    BlockDirectoryInfo, BlockFiles, DirectoryState, DiskRows, Inodes, Rows, SpaceClass, StorageFault, WriteAdmission,
 };
 
 use super::sampler::Sampler;
@@ -81,10 +81,10 @@ impl DiskMonitor {
             let is_due = probed_period.replace(period) != Some(period);
             for disk in self.current().await {
                 // Only another probe shows that a disk which rejected one is writable again.
-                if is_due || self.probes.is_read_only(&disk.folder) {
+                if is_due || self.probes.is_read_only(&disk.directory) {
                     self.probe(&disk);
                 }
-                let previous_state = states.insert(disk.folder.clone(), disk.state);
+                let previous_state = states.insert(disk.directory.clone(), disk.state);
                 log_change(&disk, previous_state.unwrap_or(DiskState::InUse));
             }
             self.env.clock.sleep(MEASURE_INTERVAL).await;
@@ -102,9 +102,12 @@ impl DiskMonitor {
 
     fn probe(&self, disk: &DiskReport) {
         // Nothing may be written to the mount point of a missing disk.
-        let is_in_use = !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly);
-        if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
-            self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
+        let is_in_use = !matches!(
+            disk.state,
+            DiskState::Offline | DiskState::Resting | DiskState::ReadOnly
+        );
+        if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.directory)) {
+            self.probes.start(&disk.directory, self.env.clock.monotonic(), touch);
         }
     }
 
@@ -116,7 +119,7 @@ impl DiskMonitor {
             let directory = path.display().to_string();
             let waited = self.pending_writes.observe(&directory, progress, now)?;
             // A block directory that is not reported is on the disk of the data directory.
-            match disks.iter().any(|disk| disk.folder == directory) {
+            match disks.iter().any(|disk| disk.directory == directory) {
                 true => Some((directory, waited)),
                 false => Some((self.disks.data.display().to_string(), waited)),
             }
@@ -134,13 +137,13 @@ impl DiskMonitor {
         let blocked = self.blocked_writes(&disks, now);
         for disk in &mut disks {
             if let Some(waited) = blocked
-                .get(&disk.folder)
+                .get(&disk.directory)
                 .copied()
-                .max(self.probes.stalled_for(&disk.folder, now))
+                .max(self.probes.stalled_for(&disk.directory, now))
             {
                 disk.state = DiskState::Stalled;
                 disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
-            } else if disk.state == DiskState::InUse && self.probes.is_read_only(&disk.folder) {
+            } else if disk.state == DiskState::InUse && self.probes.is_read_only(&disk.directory) {
                 disk.state = DiskState::ReadOnly;
                 disk.why = Some(StorageFault::ReadOnly.to_string());
             }
@@ -150,7 +153,7 @@ impl DiskMonitor {
 }
 
 fn log_change(disk: &DiskReport, previous_state: DiskState) {
-    let directory = &disk.folder;
+    let directory = &disk.directory;
     match (previous_state, disk.state) {
         _ if previous_state == disk.state => {}
         (_, DiskState::Stalled) => tracing::error!(directory, "disk is stalled: writes do not complete"),
@@ -185,7 +188,7 @@ impl Disks {
         let space = space(&self.data);
         let (state, reason) = self.data_state(space.map(|(_, free)| free));
         let data_disk = DiskReport {
-            folder: self.data.display().to_string(),
+            directory: self.data.display().to_string(),
             holds: DiskContents::Data,
             size_bytes: space.map(|(size, _)| size),
             free_bytes: space.map(|(_, free)| free.saturating_sub(self.min_free_bytes)),
@@ -196,7 +199,7 @@ impl Disks {
         let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
         let is_reported = |directory: &BlockDirectoryInfo| {
             directory.capacity_bytes.is_some()
-                || directory.how != FolderState::InUse
+                || directory.how != DirectoryState::InUse
                 || inodes(&directory.path).is_some_and(Inodes::are_exhausted)
                 || device(&directory.path) != device(&self.data)
                 || (state == DiskState::InUse && directory.free_bytes == Some(0))
@@ -234,22 +237,22 @@ impl Disks {
 fn block_disk_report(directory: BlockDirectoryInfo, min_free_bytes: u64) -> DiskReport {
     let space = space(&directory.path);
     let (state, reason) = match directory.how {
-        FolderState::InUse if directory.free_bytes == Some(0) => {
+        DirectoryState::InUse if directory.free_bytes == Some(0) => {
             let exhausted = inodes(&directory.path).filter(|inodes| inodes.are_exhausted());
             let claimed_bytes = space.map(|(_, free)| free).filter(|free| *free > min_free_bytes);
             let reason = exhausted.map(out_of_inodes);
             (DiskState::Full, reason.or_else(|| claimed_bytes.map(rejects_writes)))
         }
-        FolderState::InUse => (DiskState::InUse, None),
-        FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
-        FolderState::Away(reason) => (DiskState::Away, Some(reason)),
-        FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
+        DirectoryState::InUse => (DiskState::InUse, None),
+        DirectoryState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+        DirectoryState::Offline(reason) => (DiskState::Offline, Some(reason)),
+        DirectoryState::Emptied(reason) => (DiskState::Resting, Some(reason)),
     };
     DiskReport {
         // The size is omitted while the directory is unavailable, because an empty mount point would report the size of
         // the parent file system.
         size_bytes: space.map(|(size, _)| size).filter(|_| directory.free_bytes.is_some()),
-        folder: directory.path.display().to_string(),
+        directory: directory.path.display().to_string(),
         holds: DiskContents::Blocks,
         free_bytes: directory.free_bytes,
         state,
@@ -287,9 +290,9 @@ pub(crate) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> Strin
             .filter(|missing| missing.node == *node && missing.why == Reason::DiskFull);
         NodeDisks {
             id: name(*node),
-            told: match reply {
-                ConditionReply::Condition(_) => DiskReportState::Told,
-                ConditionReply::Nothing => DiskReportState::NoAnswer,
+            report_state: match reply {
+                ConditionReply::Condition(_) => DiskReportState::Reported,
+                ConditionReply::Nothing => DiskReportState::NoResponse,
             },
             disks: reply
                 .condition()
@@ -312,7 +315,7 @@ mod tests {
             path: directory.path().to_owned(),
             capacity_bytes: None,
             free_bytes: Some(0),
-            how: FolderState::InUse,
+            how: DirectoryState::InUse,
         };
         let rejecting = block_disk_report(full.clone(), 0);
         assert_eq!(rejecting.state, DiskState::Full);

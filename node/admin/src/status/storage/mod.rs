@@ -1,6 +1,6 @@
 //! The disk usage of a node's directories.
 //!
-//! The field `how` is the state of a block directory. One that is `Away` is missing, and one that is `Emptied` is
+//! The field `how` is the state of a block directory. One that is `Offline` is missing, and one that is `Emptied` is
 //! temporarily out of use, which a disk report calls `Resting`.
 
 pub(crate) mod disks;
@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use trellis_cluster::inventory::reclaimable::WaitReason;
-use trellis_storage::{BlockDirectoryInfo, FolderState, Inodes, Rows, WriteAdmission};
+use trellis_storage::{BlockDirectoryInfo, DirectoryState, Inodes, Rows, WriteAdmission};
 
 use super::context::NodeComponents;
 use super::storage::disks::{inodes, write_admission};
 use super::storage::sampler::Sampler;
-use super::{BlockFolderStatus, ReclaimableSpace, StorageStatus};
+use super::{BlockDirectoryStatus, ReclaimableSpace, StorageStatus};
 
 /// How long a caller waits for a measurement before it gets the previous one.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,11 +33,11 @@ pub(crate) const UNMEASURED: StorageStatus = StorageStatus {
     log_bytes: 0,
     index_bytes: 0,
     blocks_bytes: 0,
-    block_folders: Vec::new(),
+    block_dirs: Vec::new(),
     free_bytes: 0,
     min_free_bytes: 0,
-    taking: WriteAdmission::Everything,
-    returning: None,
+    write_admission: WriteAdmission::Everything,
+    reclaimable: None,
 };
 
 /// Measures the directories of a node.
@@ -59,7 +59,7 @@ struct FreeSpace {
 impl StorageMonitor {
     /// The inodes of the data directory and of each mounted block directory, if its file system limits them.
     pub(crate) async fn inodes(&self, components: &NodeComponents) -> Vec<(String, Inodes)> {
-        let (data_dir, blocks) = (components.data_folder.clone(), components.blocks.clone());
+        let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
         let read = move || {
             let blocks = blocks
                 .directories()
@@ -76,7 +76,7 @@ impl StorageMonitor {
     }
 
     async fn free_space(&self, components: &NodeComponents) -> (Option<u64>, Vec<BlockDirectoryInfo>) {
-        let (data_dir, blocks) = (components.data_folder.clone(), components.blocks.clone());
+        let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
         let read = move || FreeSpace {
             free_bytes: free_bytes(&data_dir),
             blocks: blocks.directories(),
@@ -89,11 +89,11 @@ impl StorageMonitor {
     pub(crate) async fn without_sizes(&self, components: &NodeComponents) -> StorageStatus {
         let (free, blocks) = self.free_space(components).await;
         StorageStatus {
-            block_folders: blocks
+            block_dirs: blocks
                 .into_iter()
                 .map(|directory| directory_status(None, directory))
                 .collect(),
-            taking: write_admission(&components.rows, free),
+            write_admission: write_admission(&components.rows, free),
             ..UNMEASURED
         }
     }
@@ -102,7 +102,7 @@ impl StorageMonitor {
     pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
         let (free, blocks) = self.free_space(components).await;
         let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), components.min_free_bytes);
-        let row_directories = [components.folders.log.clone(), components.folders.index.clone()];
+        let row_directories = [components.directories.log.clone(), components.directories.index.clone()];
         let count = move || row_directories.map(|directory| directory_bytes(&directory));
         let [log_bytes, index_bytes] = self
             .sizes
@@ -117,10 +117,11 @@ impl StorageMonitor {
         let sizes = components.blocks.used_bytes();
         let size = |directory: &Path| sizes.get(directory).copied();
         let with_size = |directory: BlockDirectoryInfo| directory_status(size(&directory.path), directory);
-        let block_directories: Vec<BlockFolderStatus> = blocks.into_iter().map(with_size).collect();
+        let block_directories: Vec<BlockDirectoryStatus> = blocks.into_iter().map(with_size).collect();
         let admission = write_admission(&components.rows, free);
-        let has_free_space =
-            |directory: &BlockFolderStatus| directory.how == FolderState::InUse && directory.free_bytes != Some(0);
+        let has_free_space = |directory: &BlockDirectoryStatus| {
+            directory.how == DirectoryState::InUse && directory.free_bytes != Some(0)
+        };
         let needed_bytes = match admission {
             WriteAdmission::Upkeep | WriteAdmission::Nothing => Some(min_free_bytes.saturating_sub(free_bytes)),
             WriteAdmission::Everything if block_directories.iter().any(has_free_space) => None,
@@ -143,11 +144,11 @@ impl StorageMonitor {
                 .iter()
                 .filter_map(|directory| directory.used_bytes)
                 .sum(),
-            block_folders: block_directories,
+            block_dirs: block_directories,
             free_bytes,
             min_free_bytes,
-            taking: admission,
-            returning: reclaimable_space(&by_time, now_us, needed_bytes).map(|space| ReclaimableSpace {
+            write_admission: admission,
+            reclaimable: reclaimable_space(&by_time, now_us, needed_bytes).map(|space| ReclaimableSpace {
                 upload_timeout_bytes: garbage.waiting_for(WaitReason::UploadTimeout),
                 grace_bytes: garbage.waiting_for(WaitReason::Grace),
                 quorum_bytes: garbage.waiting_for(WaitReason::Quorum),
@@ -177,8 +178,8 @@ fn reclaimable_space(by_time: &BTreeMap<u64, u64>, now_us: u64, needed_bytes: Op
     })
 }
 
-fn directory_status(used_bytes: Option<u64>, directory: BlockDirectoryInfo) -> BlockFolderStatus {
-    BlockFolderStatus {
+fn directory_status(used_bytes: Option<u64>, directory: BlockDirectoryInfo) -> BlockDirectoryStatus {
+    BlockDirectoryStatus {
         used_bytes: used_bytes.filter(|_| is_available(&directory)),
         path: directory.path.display().to_string(),
         capacity_bytes: directory.capacity_bytes,
@@ -188,7 +189,7 @@ fn directory_status(used_bytes: Option<u64>, directory: BlockDirectoryInfo) -> B
 }
 
 fn is_available(directory: &BlockDirectoryInfo) -> bool {
-    !matches!(directory.how, FolderState::Away(_) | FolderState::Emptied(_))
+    !matches!(directory.how, DirectoryState::Offline(_) | DirectoryState::Emptied(_))
 }
 
 /// The space that is available to this user, or `None` if the file system does not report it.

@@ -2,7 +2,7 @@
 
 use trellis_cluster::{Condition, DiskReport, DiskState};
 use trellis_env::size::format_bytes;
-use trellis_storage::{FolderState, WriteAdmission};
+use trellis_storage::{DirectoryState, WriteAdmission};
 
 use super::next_step::{Diagnosis, NextStep};
 use super::problem::{Problem, ProblemCode};
@@ -25,7 +25,7 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
         // A disk that is mostly used by other files is no problem while the node's data can still double.
         let threshold = (size / 100 * FILLING_FREE_PERCENT).min(stored.max(GROWTH_MIN_BYTES));
         (disk.state == DiskState::InUse && free < threshold).then(|| {
-            let (directory, free, size) = (&disk.folder, format_bytes(free), format_bytes(size));
+            let (directory, free, size) = (&disk.directory, format_bytes(free), format_bytes(size));
             let summary = format!("disk {directory} of {label} is filling up: {free} of {size} remain for new data");
             let action = "add a disk or a node, or delete data, before it is full";
             Problem::new(ProblemCode::DiskFilling, summary, action).about(directory)
@@ -65,7 +65,7 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
         let disks = node.disks.iter();
         disks.map(
             |DiskReport {
-                 folder: directory,
+                 directory,
                  state,
                  why: reason,
                  ..
@@ -73,21 +73,21 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
         )
     });
     // A node outside the layout is not in `disks`.
-    let data_state = match status.storage.taking {
+    let data_state = match status.storage.write_admission {
         WriteAdmission::Everything => DiskState::InUse,
         WriteAdmission::Upkeep => DiskState::NearlyFull,
         WriteAdmission::Nothing => DiskState::Full,
     };
-    let blocks = status.storage.block_folders.iter().map(|directory| {
+    let blocks = status.storage.block_dirs.iter().map(|directory| {
         let (state, reason) = match &directory.how {
-            FolderState::InUse => (DiskState::InUse, None),
-            FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
-            FolderState::Away(reason) => (DiskState::Away, Some(reason)),
-            FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
+            DirectoryState::InUse => (DiskState::InUse, None),
+            DirectoryState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+            DirectoryState::Offline(reason) => (DiskState::Offline, Some(reason)),
+            DirectoryState::Emptied(reason) => (DiskState::Resting, Some(reason)),
         };
         (&status.id, &directory.path, state, reason)
     });
-    let local = [(&status.id, &status.data_folder, data_state, None)]
+    let local = [(&status.id, &status.data_dir, data_state, None)]
         .into_iter()
         .chain(blocks);
     let (mut listed, mut problems) = (Vec::new(), Vec::new());
@@ -101,7 +101,7 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
         let summary = format!("disk {directory} of {} {description}{reason}", label(status, id));
         problems.push(Diagnosis {
             problem: Problem::new(code, summary, action).on(id).about(directory),
-            step: (state == DiskState::Away).then_some(NextStep::MountDisk),
+            step: (state == DiskState::Offline).then_some(NextStep::MountDisk),
         });
     }
     problems
@@ -124,7 +124,7 @@ fn disk_problem(state: DiskState) -> Option<(ProblemCode, &'static str, &'static
             "is read-only",
             "check the kernel log, then remount the disk for writing; after an I/O error, restart the node",
         ),
-        DiskState::Away => (ProblemCode::DiskFailed, "is missing", NextStep::MountDisk.text()),
+        DiskState::Offline => (ProblemCode::DiskFailed, "is missing", NextStep::MountDisk.text()),
         DiskState::Resting => (
             ProblemCode::DiskFailed,
             "is temporarily out of use",

@@ -110,7 +110,7 @@ fn is_isolated(status: &Status, facts: &Facts) -> bool {
         node.role != NodeRole::None && node.state != LinkState::ThisNode && !facts.revoked.contains(&node.id)
     };
     let mut others = status.nodes.iter().filter(may_connect).peekable();
-    let is_silent = |node: &NodeStatus| !is_connected(node) && node.differs.is_none() && node.answered_by.is_none();
+    let is_silent = |node: &NodeStatus| !is_connected(node) && node.differs.is_none() && node.replied_by.is_none();
     others.peek().is_some() && others.all(is_silent) && !can_change_layout(status)
 }
 

@@ -55,9 +55,9 @@ fn is_explained(status: &Status, missing_data: &NodeMissingData, earlier: &[Diag
     // Every disconnected member is reported, either itself or by its relay.
     let is_disconnected = |id: &String| status.nodes.iter().any(|node| node.id == *id && !is_connected(node));
     match missing_data.exact_reason() {
-        Reason::Away => is_disconnected(id),
+        Reason::Offline => is_disconnected(id),
         Reason::DiskStalled => has_problem(ProblemCode::DiskStalled),
-        Reason::DiskAway => has_problem(ProblemCode::DiskFailed),
+        Reason::DiskOffline => has_problem(ProblemCode::DiskFailed),
         Reason::DiskFull => has_problem(ProblemCode::DiskFull),
         Reason::OldCopy | Reason::Failing | Reason::Clock => has_problem(ProblemCode::CannotVote),
         // Only a recorded difference is a problem. These replicas merely lower the tolerance.
@@ -83,12 +83,12 @@ fn problem(status: &Status, missing_data: &NodeMissingData) -> Diagnosis {
             let summary = format!("{label} {}", repair_progress(status, &missing_data.id));
             Diagnosis::new(ProblemCode::UnderReplicated, summary, NextStep::AwaitRepair)
         }
-        Reason::Away
+        Reason::Offline
         | Reason::Outdated
         | Reason::OldCopy
         | Reason::Failing
         | Reason::Clock
-        | Reason::DiskAway
+        | Reason::DiskOffline
         | Reason::DiskFull
         | Reason::DiskStalled => Problem::new(ProblemCode::UnderReplicated, summary, INSPECT_NODE).into(),
     };

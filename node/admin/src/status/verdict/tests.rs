@@ -92,7 +92,7 @@ fn replicas_that_are_only_unverified_are_healthy() {
 fn unreachable_node_is_reported_once_and_degrades_the_cluster() {
     let mut status = healthy();
     status.nodes[2].state = LinkState::Failing;
-    set_missing_data(&mut status, &[("c", Reason::Away)]);
+    set_missing_data(&mut status, &[("c", Reason::Offline)]);
     let expected = vec!["node c is unreachable".to_owned()];
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
     status.health.state = HealthState::Unwell;
@@ -118,7 +118,7 @@ fn outage(lost_relays: Vec<LostRelay>) -> Vec<(ProblemCode, Option<NextStep>)> {
     status.health.state = HealthState::Unwell;
     status.nodes[1].state = LinkState::Failing;
     status.nodes[2].state = LinkState::Failing;
-    set_missing_data(&mut status, &[("b", Reason::Away), ("c", Reason::Away)]);
+    set_missing_data(&mut status, &[("b", Reason::Offline), ("c", Reason::Offline)]);
     let facts = Facts {
         lacks_quorum: true,
         lost_relays,
@@ -167,7 +167,7 @@ fn unreadable_objects_are_critical_but_not_lost() {
 #[test]
 fn full_disk_is_reported_once_for_each_node() {
     let mut status = healthy();
-    status.storage.taking = WriteAdmission::Nothing;
+    status.storage.write_admission = WriteAdmission::Nothing;
     status.disks[0].disks[0].state = DiskState::Full;
     let expected = ["a", "b"].map(|id| format!("disk /data of node {id} is full"));
     assert_eq!(assess(&status), (Verdict::Degraded, expected[..1].to_vec()));
@@ -183,7 +183,7 @@ fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
     set_missing_data(&mut status, &[("b", Reason::DiskStalled)]);
     let expected = vec!["disk /data of node b is stalled".to_owned()];
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
-    set_missing_data(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Away)]);
+    set_missing_data(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Offline)]);
     status.nodes[2].state = LinkState::Failing;
     let (state, summaries) = assess(&status);
     assert_eq!(state, Verdict::Unavailable);
@@ -212,7 +212,7 @@ fn any_second_node_that_rejects_writes_makes_the_cluster_unavailable() {
     // A rejected write is evidence only for a node that cannot report its disks.
     set_missing_data(&mut one_offline, &[("b", Reason::DiskFull)]);
     assert_eq!(assess(&one_offline).0, Verdict::Degraded);
-    one_offline.disks[1].told = crate::status::DiskReportState::NoAnswer;
+    one_offline.disks[1].report_state = crate::status::DiskReportState::NoResponse;
     assert_eq!(assess(&one_offline).0, Verdict::Unavailable);
 }
 
@@ -225,7 +225,7 @@ fn large_uploads_need_one_usable_block_disk_on_a_majority() {
         status.disks[1].disks.push(serde_json::from_value(disk).unwrap());
     }
     assert_eq!(assess(&status).0, Verdict::Degraded);
-    status.disks[1].disks[2].state = DiskState::Away;
+    status.disks[1].disks[2].state = DiskState::Offline;
     let (state, summaries) = assess(&status);
     assert_eq!(state, Verdict::Unavailable);
     assert!(summaries[0].starts_with("uploads fail, except for small objects"));

@@ -13,7 +13,7 @@ impl BlockStore {
     /// Whether the row store rejects new data, or a block was recently rejected for lack of space and none has been
     /// stored since.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.inner.rows.taking() != WriteAdmission::Everything
+        self.inner.rows.write_admission() != WriteAdmission::Everything
             || self.inner.space.is_low_on_space(self.env.clock.monotonic())
     }
 

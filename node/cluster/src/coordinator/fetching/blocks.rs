@@ -150,7 +150,7 @@ impl Coordinator {
             drop(sender.send(fetched));
         };
         self.env.spawner.spawn("prefetch", Box::pin(task));
-        Box::pin(async move { receiver.await.unwrap_or(Err(BlockError::Unreached.into())) })
+        Box::pin(async move { receiver.await.unwrap_or(Err(BlockError::NoQuorum.into())) })
     }
 
     /// Whether a block can be read. It is missing only if all its replicas have replied.
@@ -178,7 +178,7 @@ impl Coordinator {
             };
             match (fetched, self.changed_place(&place)) {
                 (Err(failure), Some(new_place))
-                    if matches!(failure.error, BlockError::Missing | BlockError::Unreached) =>
+                    if matches!(failure.error, BlockError::Missing | BlockError::NoQuorum) =>
                 {
                     place = new_place;
                 }
@@ -216,13 +216,13 @@ impl Coordinator {
                 (CallReply::NoBlock | CallReply::Block, _) => {}
                 // A replica that fails may still have the block.
                 (_, body) => {
-                    failure.error = BlockError::Unreached;
+                    failure.error = BlockError::NoQuorum;
                     failure.cause = BlockFailure::main_cause(failure.cause, StorageFault::decode(&body));
                 }
             }
         }
         if !fetch.silent_sources().is_empty() {
-            failure.error = BlockError::Unreached;
+            failure.error = BlockError::NoQuorum;
         }
         Err(failure)
     }

@@ -193,7 +193,7 @@ impl Coordinator {
                 match state {
                     Some(state) if (found | state.pieces).decodes() => return Ok(true),
                     Some(state) => found = found | state.pieces,
-                    None => result = Err(BlockError::Unreached),
+                    None => result = Err(BlockError::NoQuorum),
                 }
             }
         }

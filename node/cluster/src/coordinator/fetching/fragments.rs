@@ -60,7 +60,7 @@ impl From<Shortfall> for BlockFailure {
     fn from(shortfall: Shortfall) -> Self {
         let error = match shortfall.silent.is_empty() && shortfall.failing.is_empty() {
             true => BlockError::Missing,
-            false => BlockError::Unreached,
+            false => BlockError::NoQuorum,
         };
         BlockFailure {
             error,

@@ -105,7 +105,7 @@ impl ItemClient<'_> {
             .into_iter()
             .map(|result| result.outcome)
             .collect();
-        Emptiness::of_all::<NodeRules>(&outcomes).ok_or(ClusterError::Unreached)
+        Emptiness::of_all::<NodeRules>(&outcomes).ok_or(ClusterError::NoQuorum)
     }
 }
 

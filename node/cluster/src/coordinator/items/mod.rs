@@ -95,7 +95,7 @@ impl<'a> ItemClient<'a> {
             Outcome::Found(siblings) => Ok(Some(siblings)),
             Outcome::Unchanged | Outcome::Written | Outcome::Purged => Ok(None),
             Outcome::Rejected(_) | Outcome::Unreadable(_) | Outcome::Unknown | Outcome::Unavailable => {
-                Err(ClusterError::Unreached.into())
+                Err(ClusterError::NoQuorum.into())
             }
         }
     }
@@ -137,8 +137,8 @@ impl<'a> ItemClient<'a> {
                 is_rejected_by_all: false,
             }),
             Outcome::Unknown => Err(rejections.or_unknown().into()),
-            Outcome::Unavailable => Err(rejections.or_unreached().into()),
-            Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::Unreached.into()),
+            Outcome::Unavailable => Err(rejections.or_no_quorum().into()),
+            Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::NoQuorum.into()),
             outcome @ (Outcome::Written | Outcome::Found(_) | Outcome::Unchanged | Outcome::Purged) => Ok(outcome),
         }
     }
@@ -156,7 +156,7 @@ impl<'a> ItemClient<'a> {
 
 fn siblings_in(outcome: Outcome<Blob>) -> Result<Siblings<Blob>, ItemError> {
     let Outcome::Found(siblings) = outcome else {
-        return Err(ClusterError::Unreached.into());
+        return Err(ClusterError::NoQuorum.into());
     };
     Ok(siblings)
 }

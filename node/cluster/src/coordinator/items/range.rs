@@ -116,7 +116,7 @@ impl ItemClient<'_> {
                 // The poll timed out between a read of the range and the next wait for changes, so this is not a
                 // failure.
                 RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => return Ok(None),
-                RangeOutcome::Unavailable => return Err(ClusterError::Unreached.into()),
+                RangeOutcome::Unavailable => return Err(ClusterError::NoQuorum.into()),
             }
             let page = self.read_changes(ChangeCursor::new(range, marker)).await?;
             marker = match page.end {

@@ -160,7 +160,7 @@ impl ItemClient<'_> {
                 break;
             }
             let Ok(_guard) = env.timeout(timeout, lock.lock()).await else {
-                result = Err(ClusterError::Unreached.into());
+                result = Err(ClusterError::NoQuorum.into());
                 break;
             };
             let siblings = self.read(&write.key).await;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use trellis_env::boxed;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_link::Lane;
 use trellis_spec::block::Stored;
 use trellis_spec::peer::CallReply;
@@ -232,7 +232,7 @@ impl Coordinator {
         let name = reference.block;
         let block = Block { name, length };
         let mut place = self.place(&Placement::Block(name));
-        if lacks(NodeFlaw::BlocksAtOneNode) {
+        if has_flaw(NodeFlaw::BlocksAtOneNode) {
             let nearest = self.nearest_first(place.sets.members());
             place.sets = ReplicaSets::new(vec![nearest.into_iter().take(1).collect()]);
         }
@@ -320,7 +320,7 @@ impl Coordinator {
         let error = match (is_full && is_rejected, delivery.placing.needs_data()) {
             (true, _) => BlockError::Full,
             (false, true) => BlockError::NeedData,
-            (false, false) => BlockError::Unreached,
+            (false, false) => BlockError::NoQuorum,
         };
         PlacingResult::Failed(BlockFailure { error, cause })
     }

@@ -52,7 +52,7 @@ impl Calls {
             network,
             known_nodes: Arc::default(),
             deferred: Arc::default(),
-            resend_delay: Duration::from_millis(limits.resend_pause_ms),
+            resend_delay: Duration::from_millis(limits.resend_delay_ms),
             deadline: Duration::from_millis(limits.request_deadline_ms),
         }
     }
@@ -92,7 +92,7 @@ impl Calls {
             return Box::pin(async move {
                 // Wait until this node has the partition's purge watermark, just as requests to peers are retried until
                 // they have it.
-                while envelope.call.needs_floor() && replica.is_entering(partition) {
+                while envelope.call.needs_watermark() && replica.is_entering(partition) {
                     replica.sleep(resend_delay).await;
                 }
                 let reply = replica.serve_own_call(envelope, payload, holder).await;

@@ -56,7 +56,7 @@ impl PendingAcks {
 impl Drop for PendingAcks {
     fn drop(&mut self) {
         for node in std::mem::take(&mut self.nodes) {
-            self.record_miss(node, Miss::Unreached);
+            self.record_miss(node, Miss::NoReply);
         }
     }
 }
@@ -70,23 +70,23 @@ pub(crate) fn ack_of(call_reply: &CallReply) -> Result<(), Miss> {
         CallReply::Row { reply, .. } => value_ack(reply),
         CallReply::Key { response, .. } => match response {
             Response::Current { reply, .. } | Response::Version { reply, .. } => value_ack(reply),
-            Response::Scan(_) => Err(Miss::Unreached),
+            Response::Scan(_) => Err(Miss::NoReply),
         },
-        CallReply::Current(_) | CallReply::Versions { .. } => Err(Miss::Unreached),
-        CallReply::Searched(_) | CallReply::CurrentHeads(_) => Err(Miss::Unreached),
+        CallReply::Current(_) | CallReply::Versions { .. } => Err(Miss::NoReply),
+        CallReply::Searched(_) | CallReply::CurrentHeads(_) => Err(Miss::NoReply),
         CallReply::Stored | CallReply::Items { is_rejected: false, .. } => Ok(()),
         CallReply::Full => Err(Miss::Full),
         CallReply::Failed => Err(Miss::Failed),
-        CallReply::Refused(_) | CallReply::NeedData | CallReply::Items { .. } => Err(Miss::Unreached),
+        CallReply::Refused(_) | CallReply::NeedData | CallReply::Items { .. } => Err(Miss::NoReply),
         CallReply::Scanned(_)
         | CallReply::Summaries(_)
         | CallReply::Deleted(_)
         | CallReply::Block
         | CallReply::NoBlock
-        | CallReply::Pulled(_) => Err(Miss::Unreached),
-        CallReply::References { .. } | CallReply::Digest { .. } | CallReply::Leaves(_) => Err(Miss::Unreached),
-        CallReply::Reported(_) | CallReply::Forgotten(_) => Err(Miss::Unreached),
-        CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => Err(Miss::Unreached),
+        | CallReply::Pulled(_) => Err(Miss::NoReply),
+        CallReply::References { .. } | CallReply::Digest { .. } | CallReply::Leaves(_) => Err(Miss::NoReply),
+        CallReply::Reported(_) | CallReply::Forgotten(_) => Err(Miss::NoReply),
+        CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => Err(Miss::NoReply),
     }
 }
 
@@ -94,6 +94,6 @@ fn value_ack<V>(reply: &Reply<V>) -> Result<(), Miss> {
     match reply {
         Reply::Accept | Reply::Nack { .. } => Ok(()),
         Reply::TooFarAhead => Err(Miss::Clock),
-        Reply::Gated | Reply::Row { .. } | Reply::Promise { .. } => Err(Miss::Unreached),
+        Reply::Gated | Reply::Row { .. } | Reply::Promise { .. } => Err(Miss::NoReply),
     }
 }

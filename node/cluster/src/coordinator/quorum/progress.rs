@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trellis_env::Boxed;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_link::{Lane, Progress, Traffic};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 
@@ -64,7 +64,7 @@ impl Calls {
             while unchanged_samples < SAMPLES {
                 calls.env.clock.sleep(timeout / SAMPLES).await;
                 let current = measure(&calls);
-                let is_unchanged = current == last || lacks(NodeFlaw::FixedBlockDeadline);
+                let is_unchanged = current == last || has_flaw(NodeFlaw::FixedBlockDeadline);
                 unchanged_samples = if is_unchanged { unchanged_samples + 1 } else { 0 };
                 last = current;
             }

@@ -47,7 +47,7 @@ pub(crate) fn attempt<'a, A: Traced>(
             partition: place.partition,
             view: place.view,
             sets: place.sets.clone(),
-            made: attempt.made(&mut values),
+            kind: attempt.kind(&mut values),
             events: Vec::with_capacity(EVENTS),
             values,
         }

@@ -64,7 +64,7 @@ impl Rejections {
     /// The error of an attempt that may have stored its value.
     pub(in crate::coordinator) fn or_unknown(self) -> ClusterError {
         match self.by_all {
-            true => self.or_unreached(),
+            true => self.or_no_quorum(),
             false => ClusterError::Unknown,
         }
     }
@@ -73,18 +73,18 @@ impl Rejections {
     pub(in crate::coordinator) fn of_range(self) -> ClusterError {
         match self.fault == Some(StorageFault::Overloaded) {
             true => ClusterError::Overloaded,
-            false => ClusterError::Unreached,
+            false => ClusterError::NoQuorum,
         }
     }
 
     /// The error of an attempt that has stored no value.
-    pub(in crate::coordinator) fn or_unreached(self) -> ClusterError {
+    pub(in crate::coordinator) fn or_no_quorum(self) -> ClusterError {
         match (self.fault, self.by_all) {
             (Some(StorageFault::Overloaded), _) => ClusterError::Overloaded,
             (Some(fault), _) => ClusterError::Unwritable(fault),
             (None, true) => ClusterError::Full,
             (None, false) if self.has_met_corruption => ClusterError::Corrupt,
-            (None, false) => ClusterError::Unreached,
+            (None, false) => ClusterError::NoQuorum,
         }
     }
 }

@@ -57,7 +57,7 @@ impl Coordinator {
             return;
         }
         let max_backoff = elapsed.max(Duration::from_millis(2)) * (1 << retries.count.min(5));
-        let limit = Duration::from_millis(self.limits.contention_pause_max_ms);
+        let limit = Duration::from_millis(self.limits.contention_backoff_max_ms);
         let max_backoff = max_backoff.min(if contention == Contention::Queued {
             limit / 10
         } else {

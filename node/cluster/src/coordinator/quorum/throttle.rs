@@ -27,7 +27,7 @@ impl Throttle {
     pub(in crate::coordinator) fn new(env: Env, limits: &Limits, replica: Arc<Replica>) -> Self {
         Throttle {
             env,
-            steps_per_s: limits.collect_steps_per_s.max(1),
+            steps_per_s: limits.gc_steps_per_s.max(1),
             replica,
             last_client_operation: EventTime::default(),
         }

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use trellis_env::Boxed;
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
@@ -79,7 +79,7 @@ impl ProgressWatch {
             total_bytes: self.total_bytes + bytes,
             ..current
         };
-        bytes > required && calls.round_trip_to(self.node).is_some() && !lacks(NodeFlaw::FixedBlockDeadline)
+        bytes > required && calls.round_trip_to(self.node).is_some() && !has_flaw(NodeFlaw::FixedBlockDeadline)
     }
 
     /// Like [`Self::check`], for a request that was sent when the watch was created.

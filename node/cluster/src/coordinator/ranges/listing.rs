@@ -108,7 +108,7 @@ impl Coordinator {
         tokio::select! {
             biased;
             scanned = self.scan(place, span, filter, abridgement) => scanned,
-            () = deadline => Err(ClusterError::Unreached),
+            () = deadline => Err(ClusterError::NoQuorum),
         }
     }
 
@@ -172,12 +172,12 @@ impl Coordinator {
         let mut listing = recorded::listing(self.replica.recorder(), place, span, filter);
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
-            listing.record_event(|run| run.events.push(ListingEvent::Asked(node)));
+            listing.record_event(|run| run.events.push(ListingEvent::Requested(node)));
             let call = V::call(span);
             let pending_reply = self.call_abridged(place, node, Lane::Control, call, abridgement);
             calls.push(async move { (node, pending_reply.await) });
         }
-        let (mut gate, mut error, mut omissions) = (Gate::Open, ClusterError::Unreached, Omissions::default());
+        let (mut gate, mut error, mut omissions) = (Gate::Open, ClusterError::NoQuorum, Omissions::default());
         while let Some((node, (reply, body))) = calls.next().await {
             if is_redirection(&reply)
                 && let Some(new_place) = self.redirect(place, &span.from, &reply).await
@@ -234,7 +234,7 @@ impl Coordinator {
                 },
                 gate: span.gate.clone(),
             };
-            (key, self.read_row(&target, Fetch::Head).await)
+            (key, self.read_row(&target, Fetch::Metadata).await)
         });
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_BATCH_ROWS);
         while let Some((key, row)) = reads.next().await {

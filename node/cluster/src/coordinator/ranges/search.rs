@@ -50,7 +50,7 @@ impl Coordinator {
                     biased;
                     reply = calls.next() => reply,
                     () = stragglers.as_mut().unwrap_or(&mut deadline) => match step {
-                        SearchStep::Wait => return Err(ClusterError::Unreached),
+                        SearchStep::Wait => return Err(ClusterError::NoQuorum),
                         SearchStep::Disputed | SearchStep::Done => None,
                     },
                 };

@@ -63,7 +63,7 @@ impl Coordinator {
         let runs = self.runs_from(range, &start).await?;
         let mut null = None;
         if runs.nulls.as_ref() == Some(&start.key) {
-            let read = KeyCommand::GetVersion(VersionId::Null, Fetch::Head);
+            let read = KeyCommand::GetVersion(VersionId::Null, Fetch::Metadata);
             let Ok(KeyOutcome::Found(version)) = self.run_on_key(range, &start.key, read).await else {
                 return None;
             };

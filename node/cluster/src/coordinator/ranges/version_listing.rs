@@ -105,7 +105,7 @@ impl Coordinator {
             }
         }
         let ListingStep::Done(mut page) = step else {
-            return Err(ClusterError::Unreached);
+            return Err(ClusterError::NoQuorum);
         };
         suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
 
@@ -130,14 +130,14 @@ impl Coordinator {
         on_corruption: OnCorruption,
     ) -> Result<BTreeMap<RowKey, Option<T>>, ClusterError> {
         let reads = stream::iter(keys).map(|key| async move {
-            let outcome = match self.run_on_key(range, &key, KeyCommand::Get(Fetch::Head)).await {
+            let outcome = match self.run_on_key(range, &key, KeyCommand::Get(Fetch::Metadata)).await {
                 Err(ClusterError::Corrupt) if on_corruption == OnCorruption::ShowPlaceholders => {
                     return Ok((key, Some(convert(&self.placeholder()))));
                 }
                 outcome => outcome?,
             };
             let KeyOutcome::Found(current) = outcome else {
-                return Err(ClusterError::Unreached);
+                return Err(ClusterError::NoQuorum);
             };
             Ok((key, current.and_then(|version| version.body.object().map(convert))))
         });
@@ -184,7 +184,7 @@ impl Coordinator {
                 outcome => outcome?,
             };
             let KeyOutcome::Listed(listed) = outcome else {
-                return Err(ClusterError::Unreached);
+                return Err(ClusterError::NoQuorum);
             };
             let versions = listed.versions.into_iter();
             let listed = Listed {
@@ -240,7 +240,7 @@ impl Coordinator {
                 calls.push(async move { (member, pending_reply.await) });
             }
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
-            let (mut error, mut omissions) = (ClusterError::Unreached, Omissions::default());
+            let (mut error, mut omissions) = (ClusterError::NoQuorum, Omissions::default());
             loop {
                 let (member, (reply, body)) = tokio::select! {
                     biased;

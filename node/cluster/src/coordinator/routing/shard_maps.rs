@@ -68,7 +68,9 @@ impl Coordinator {
     /// Reads the map of a bucket from a quorum.
     #[boxed]
     pub async fn read_shard_map(&self, bucket: BucketId) -> Result<Arc<ShardMap>, ClusterError> {
-        let bucket_row = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await?;
+        let bucket_row = self
+            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
+            .await?;
         if let Some(row) = bucket_row.live() {
             self.shard_maps.observe(row);
         }

@@ -44,7 +44,7 @@ impl Coordinator {
             .env
             .timeout(timeout, self.key_locks.lock(&target.address.key))
             .await;
-        let _key_lock = key_lock.map_err(|_| ClusterError::Unreached)?;
+        let _key_lock = key_lock.map_err(|_| ClusterError::NoQuorum)?;
         self.swap_row_when(target, op, until_us, async { Ok(swap) }).await
     }
 
@@ -124,7 +124,7 @@ impl Coordinator {
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
             ConditionalOutcome::Unknown => Err(result.rejections.or_unknown().into()),
-            ConditionalOutcome::Unreached => Err(result.rejections.or_unreached().into()),
+            ConditionalOutcome::NoQuorum => Err(result.rejections.or_no_quorum().into()),
         }
     }
 }

@@ -54,7 +54,7 @@ impl Coordinator {
         let mut escalation = Escalation::new(row.hold.is_some_and(Hold::is_placed));
         let (mut stamp, mut step) = (first_stamp, attempt.on(Input::Start(first_stamp)));
         // Whether the attempt needs only the head, and whether it is fetching the body in order to write it back.
-        let is_head_read = matches!(&step, Step::Ask(first) if matches!(first.request, Request::Read(Fetch::Head)));
+        let is_head_read = matches!(&step, Step::Ask(first) if matches!(first.request, Request::Read(Fetch::Metadata)));
         let mut is_fetching = false;
         loop {
             let input = match step {
@@ -146,7 +146,7 @@ impl Coordinator {
             }
             Event::Reply(..) => None,
             Event::View(sets) => Some(Input::View(sets)),
-            Event::Timeout(Timeout::Stragglers) => Some(Input::Patience),
+            Event::Timeout(Timeout::Stragglers) => Some(Input::StragglerTimeout),
             Event::Timeout(Timeout::Deadline) | Event::Rejected => Some(Input::Deadline),
         }
     }
@@ -155,7 +155,7 @@ impl Coordinator {
 /// The request to one replica. Only some replicas return the inline body for a read.
 pub(in crate::coordinator) fn request_for<V: Clone>(request: &Request<V>, needs_body: bool) -> Request<V> {
     match matches!(request, Request::Read(Fetch::Full)) && !needs_body {
-        true => Request::Read(Fetch::Head),
+        true => Request::Read(Fetch::Metadata),
         false => request.clone(),
     }
 }

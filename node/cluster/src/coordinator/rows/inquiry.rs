@@ -58,10 +58,10 @@ impl Coordinator {
         let log = key.attempt_log(version);
         let may_be_shared = must_read_log::<NodeRules>(gate) && key.version(Null) == *owner;
         if may_be_shared {
-            match self.read_row(&Target::of(log.clone()), Fetch::Head).await {
+            match self.read_row(&Target::of(log.clone()), Fetch::Metadata).await {
                 Ok(log_row) if log_row.live().is_none() => {}
-                Ok(log_row) => return log_row.accepted.map_or(Finding::Unreached, Finding::Alive),
-                Err(_) => return Finding::Unreached,
+                Ok(log_row) => return log_row.accepted.map_or(Finding::NoQuorum, Finding::Alive),
+                Err(_) => return Finding::NoQuorum,
             }
         }
         let relies_on_log = may_be_shared || log == *owner;
@@ -72,12 +72,12 @@ impl Coordinator {
             match self.search_versions(&key, version, 1).await.map(|mut rows| rows.pop()) {
                 Ok(None) => {}
                 Ok(Some((row, _))) => return self.confirm_alive(row, version).await,
-                Err(_) => return Finding::Unreached,
+                Err(_) => return Finding::NoQuorum,
             }
         }
         match recovery.proves_absence::<NodeRules>(self.recovery.now()) {
             true => outcome,
-            false => Finding::Unreached,
+            false => Finding::NoQuorum,
         }
     }
 
@@ -117,11 +117,11 @@ impl Coordinator {
     /// Reads a row that a search has found. The search repairs nothing, so the value may have been on a minority.
     #[boxed]
     async fn confirm_alive(&self, row: Address, object: VersionId) -> Finding<Row> {
-        match self.read_row(&Target::of(row), Fetch::Head).await {
+        match self.read_row(&Target::of(row), Fetch::Metadata).await {
             Ok(found) if found.live().is_some_and(|row| row.names(object)) => {
-                found.accepted.map_or(Finding::Unreached, Finding::Alive)
+                found.accepted.map_or(Finding::NoQuorum, Finding::Alive)
             }
-            Ok(_) | Err(_) => Finding::Unreached,
+            Ok(_) | Err(_) => Finding::NoQuorum,
         }
     }
 
@@ -138,7 +138,7 @@ impl Coordinator {
         if !recovery.allows_deletion::<NodeRules>() {
             // A forced layout has not been reconciled yet. The inquiry must wait, because it would write a tombstone,
             // possibly to a shard that does not own the key.
-            let (outcome, gate, rejections) = (Finding::Unreached, Gate::default(), Rejections::default());
+            let (outcome, gate, rejections) = (Finding::NoQuorum, Gate::default(), Rejections::default());
             return AttemptResult {
                 outcome,
                 gate,
@@ -150,7 +150,7 @@ impl Coordinator {
         let target = Target::of(owner.clone());
         let mut result = self.run(&target, place, inquiry, Stamp::ZERO, contention).await;
         if !recovery.proves_absence::<NodeRules>(self.recovery.now()) {
-            result.outcome = Finding::Unreached;
+            result.outcome = Finding::NoQuorum;
         }
         result
     }

@@ -82,7 +82,7 @@ impl Coordinator {
         let timeout = match replicas {
             Replicas::Nearest => {
                 let round_trip = self.round_trip_to(*nodes.first()?).unwrap_or_default();
-                Duration::from_millis(self.limits.patience_ms).max(round_trip * 2)
+                Duration::from_millis(self.limits.straggler_timeout_ms).max(round_trip * 2)
             }
             Replicas::Connected => LAST_RESORT_TIMEOUT,
         };
@@ -142,7 +142,7 @@ impl Coordinator {
         &self,
         address: &Address,
         quorum: impl Future<Output = T>,
-        is_unreached: impl Fn(&T) -> bool,
+        is_no_quorum: impl Fn(&T) -> bool,
         offline: impl Future<Output = Option<T>>,
     ) -> T {
         let mut quorum = pin!(quorum);
@@ -152,7 +152,7 @@ impl Coordinator {
             () = self.until_quorum_lost(address) => None,
         };
         match result {
-            Some(result) if !is_unreached(&result) => result,
+            Some(result) if !is_no_quorum(&result) => result,
             result => match (offline.await, result) {
                 (Some(result), _) | (None, Some(result)) => result,
                 (None, None) => quorum.await,

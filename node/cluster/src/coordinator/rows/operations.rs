@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trellis_env::boxed;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
@@ -33,7 +33,7 @@ const TOMBSTONE_AGE_DIVISOR: u64 = 4;
 pub enum ClusterError {
     /// Too few replicas responded in time. Nothing was written.
     #[error("too few replicas responded in time")]
-    Unreached,
+    NoQuorum,
     /// A replica has abstained from a corrupt row, and the others were no quorum. Nothing was written.
     #[error("the data is corrupt on a replica, and too few intact replicas responded; run `trellis status`")]
     Corrupt,
@@ -102,7 +102,7 @@ impl Coordinator {
     /// A linearizable read of a row's live value, without its inline body.
     #[boxed]
     pub(crate) async fn read_live(&self, address: Address) -> Result<Option<Row>, ClusterError> {
-        Ok(self.read_row(&Target::of(address), Fetch::Head).await?.into_live())
+        Ok(self.read_row(&Target::of(address), Fetch::Metadata).await?.into_live())
     }
 
     /// The name in a bucket's row, for messages. `None` if the row cannot be read.
@@ -151,7 +151,7 @@ impl Coordinator {
     /// A read that waits for every replica, and writes the newest value back to all of them.
     pub async fn read_row_from_all(&self, target: &Target) -> Result<Found, ClusterError> {
         let place = self.place_row(&target.address.placement, &target.address.key, Spread::AllReplicas);
-        self.read_at(place, target.into(), Fetch::Head).await
+        self.read_at(place, target.into(), Fetch::Metadata).await
     }
 
     /// Like [`Self::read_row_from_all`], for a row that this node stores in a partition.
@@ -160,7 +160,7 @@ impl Coordinator {
         partition: Partition,
         stored_key: &[u8],
     ) -> Result<Found, ClusterError> {
-        self.read_stored_with(partition, stored_key, Spread::AllReplicas, Fetch::Head)
+        self.read_stored_with(partition, stored_key, Spread::AllReplicas, Fetch::Metadata)
             .await
     }
 
@@ -205,7 +205,7 @@ impl Coordinator {
         let read = || Call::Row {
             key: target.address.key.clone(),
             gate: None,
-            request: Request::Read(Fetch::Head),
+            request: Request::Read(Fetch::Metadata),
         };
         let requests = place.sets.members().into_iter().map(|node| (node, read()));
         let is_older = |call_reply| {
@@ -245,11 +245,11 @@ impl Coordinator {
                 gate: result.gate,
             }),
             ReadOutcome::Gated => Err(ClusterError::Gated),
-            ReadOutcome::Unreached if !result.rejections.by_all && lacks(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
+            ReadOutcome::NoQuorum if !result.rejections.by_all && has_flaw(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
                 accepted: None,
                 gate: result.gate,
             }),
-            ReadOutcome::Unreached => Err(result.rejections.or_unreached()),
+            ReadOutcome::NoQuorum => Err(result.rejections.or_no_quorum()),
         }
     }
 
@@ -299,7 +299,7 @@ fn write_result(result: &AttemptResult<WriteOutcome>) -> Result<Stamp, ClusterEr
     match result.outcome {
         WriteOutcome::Written(stamp) => Ok(stamp),
         WriteOutcome::Gated => Err(ClusterError::Gated),
-        WriteOutcome::Unknown if !result.rejections.by_all && lacks(NodeFlaw::UnknownIsDone) => Ok(Stamp::ZERO),
+        WriteOutcome::Unknown if !result.rejections.by_all && has_flaw(NodeFlaw::UnknownIsDone) => Ok(Stamp::ZERO),
         WriteOutcome::Unknown => Err(result.rejections.or_unknown()),
     }
 }

@@ -88,7 +88,9 @@ impl Coordinator {
         let Some(bucket) = bucket_of(key) else {
             return;
         };
-        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await;
+        let found = self
+            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
+            .await;
         let bucket = found.as_ref().ok().and_then(|found| found.live()?.bucket());
         let request = bucket.and_then(|bucket| discard_request::<_, NodeRules>(&bucket.state, || self.stamp(above)));
         let Some(request) = request else {

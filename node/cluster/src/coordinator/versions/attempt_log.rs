@@ -216,7 +216,7 @@ impl AttemptLogs {
                     RecordingStep::Send => break,
                     RecordingStep::Reject => {
                         self.has_lost_source = true;
-                        return Err(ClusterError::Unreached);
+                        return Err(ClusterError::NoQuorum);
                     }
                 }
             }
@@ -242,7 +242,7 @@ impl Log {
             let is_first = matches!((&self.usage, &self.last_value), (LogUse::New, Some(None)));
             let last_value = match self.last_value.take() {
                 Some(last_value) => last_value,
-                None => coordinator.read_row(&row, Fetch::Head).await?.accepted,
+                None => coordinator.read_row(&row, Fetch::Metadata).await?.accepted,
             };
             let swap = AttemptLog::appending(last_value.as_ref(), self.object, attempts);
             let op = OpId(coordinator.env.random_id());
@@ -275,14 +275,14 @@ impl Log {
                 break;
             }
         }
-        Err(ClusterError::Unreached)
+        Err(ClusterError::NoQuorum)
     }
 
     async fn is_source_live(&self, coordinator: &Coordinator, target: &KeyTarget) -> Result<bool, ClusterError> {
         let LogUse::Shared(source) = self.usage else {
             return Ok(true);
         };
-        let read = KeyCommand::GetVersion(source, Fetch::Head);
+        let read = KeyCommand::GetVersion(source, Fetch::Metadata);
         let outcome = coordinator.run_key(target, read, KeyOptions::default()).await.outcome?;
         let has_body = |version: &Version<Object>| version.body.object().map(Object::body_owner) == Some(self.object);
         Ok(matches!(outcome, KeyOutcome::Found(Some(version)) if has_body(&version)))
@@ -303,7 +303,7 @@ impl Coordinator {
             {
                 Finding::Dead(proof) => proofs.push(proof),
                 Finding::Alive(row) => return self.examine_version(address, &row).await,
-                Finding::Unreached => return LogVerdict::Undecided,
+                Finding::NoQuorum => return LogVerdict::Undecided,
             }
         }
         LogVerdict::Dead(proofs)
@@ -344,7 +344,7 @@ impl Coordinator {
             let row = match self.inquire(address, object, until_us).await {
                 Finding::Dead(_) => return Some(FenceOutcome::Void),
                 Finding::Alive(row) => row,
-                Finding::Unreached => break,
+                Finding::NoQuorum => break,
             };
             let verdict = match row.content.live().and_then(Row::attempt_log) {
                 Some(log) => self.examine_attempts(address, log, Contention::Expected).await,

@@ -145,7 +145,7 @@ impl Coordinator {
                 .await
             {
                 Ok(key_lock) => Some(key_lock),
-                Err(_) => return failed(ClusterError::Unreached),
+                Err(_) => return failed(ClusterError::NoQuorum),
             },
             None => None,
         };
@@ -367,7 +367,7 @@ impl<'a> Driver<'a> {
         let above = above.max(self.stamp);
         let reserved = self.options.reserved_stamp.filter(|_| is_creation);
         let stamp = match (reserved, self.options.logs.as_mut().filter(|_| is_creation)) {
-            (Some(stamp), _) if stamp <= above => Err(ClusterError::Unreached),
+            (Some(stamp), _) if stamp <= above => Err(ClusterError::NoQuorum),
             (Some(stamp), Some(logs)) => {
                 let stamps = [stamp];
                 let result = Box::pin(logs.record(self.coordinator, self.target, &stamps)).await;
@@ -383,7 +383,7 @@ impl<'a> Driver<'a> {
                 self.operation.on(input(stamp))
             }
             failed => {
-                self.failure = Some(failed.err().unwrap_or(ClusterError::Unreached));
+                self.failure = Some(failed.err().unwrap_or(ClusterError::NoQuorum));
                 self.operation.on(Input::Deadline)
             }
         }
@@ -432,10 +432,10 @@ impl<'a> Driver<'a> {
         let rejections = result.rejections;
         let outcome = match result.outcome {
             KeyOutcome::Gated => Err(ClusterError::Gated),
-            KeyOutcome::Unknown | KeyOutcome::Unavailable if rejections.by_all => Err(rejections.or_unreached()),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if rejections.by_all => Err(rejections.or_no_quorum()),
             KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
-            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(rejections.or_unreached())),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(rejections.or_no_quorum())),
             outcome @ (KeyOutcome::Written(_)
             | KeyOutcome::PreconditionFailed(_)
             | KeyOutcome::Found(_)

@@ -25,13 +25,13 @@ impl Driver<'_> {
             let batch = coordinator.run_repairs(target, self.quorum.place.clone(), repairs);
             let result = tokio::select! {
                 biased;
-                () = self.quorum.deadline() => Err(ClusterError::Unreached),
+                () = self.quorum.deadline() => Err(ClusterError::NoQuorum),
                 result = batch => result,
             };
             return Some(match result.err()? {
                 ClusterError::Gated => Step::Done(KeyOutcome::Gated),
                 // A repair changes nothing that clients can observe.
-                ClusterError::Unknown | ClusterError::Unreached | ClusterError::Overloaded => {
+                ClusterError::Unknown | ClusterError::NoQuorum | ClusterError::Overloaded => {
                     self.operation.on(Input::Deadline)
                 }
                 error @ (ClusterError::Corrupt

@@ -139,7 +139,7 @@ async fn is_any_live(
 /// has it.
 pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &BlockReference) -> bool {
     match coordinator
-        .read_row(&Target::of(reference.owner.clone()), Fetch::Head)
+        .read_row(&Target::of(reference.owner.clone()), Fetch::Metadata)
         .await
     {
         Ok(found) => {
@@ -173,7 +173,7 @@ async fn is_restored(coordinator: &Coordinator, reference: &BlockReference) -> b
         return false;
     };
     let log = Target::of(key.attempt_log(reference.version));
-    let found = coordinator.read_row(&log, Fetch::Head).await;
+    let found = coordinator.read_row(&log, Fetch::Metadata).await;
     !found.is_ok_and(|found| found.live().is_none())
 }
 

@@ -108,7 +108,7 @@ fn may_be_missing(coordinator: &Coordinator, owner: &Address, until_us: u64) -> 
     let Some(key) = owner.versioned_key() else {
         return matches!(owner.placement, Placement::Upload(_));
     };
-    let local = coordinator.local_row(owner, Fetch::Head).ok().flatten();
+    let local = coordinator.local_row(owner, Fetch::Metadata).ok().flatten();
     let is_written_here = (local.and_then(|cell| cell.accepted)).is_some_and(|accepted| accepted.op != OpId::default());
     !is_written_here && coordinator.recovery.losses().may_have_lost(&key)
 }
@@ -172,7 +172,7 @@ pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Resu
 /// only records that a quorum found the row absent.
 #[boxed]
 pub(crate) async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
-    let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
+    let found = coordinator.read_row(&Target::of(address), Fetch::Metadata).await?;
     Ok(found.live().is_none() && found.accepted.is_none_or(|accepted| accepted.op == OpId::default()))
 }
 

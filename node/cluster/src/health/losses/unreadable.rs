@@ -64,7 +64,7 @@ impl StatusServer<'_> {
 /// The possible holders of all unavailable blocks. Only the nodes that a survey has found to be missing data are queried,
 /// so a healthy cluster sends no request.
 pub async fn possible_holders(coordinator: &Coordinator, survey: &Redundancy) -> BTreeSet<PossibleHolders> {
-    let is_missing_data = |reason: Reason| reason != Reason::Away && !reason.is_only_unverified();
+    let is_missing_data = |reason: Reason| reason != Reason::Offline && !reason.is_only_unverified();
     let incomplete = survey.lacks.iter().filter(|missing| is_missing_data(missing.why));
     let nodes = incomplete.map(|missing| missing.node).collect_tree();
     holders_known_to(coordinator, nodes).await
@@ -149,8 +149,8 @@ async fn needed_directories(coordinator: &Coordinator, node: NodeId) -> Vec<Opti
     let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok();
     let conditions = reply.iter().filter_map(|reply| reply.condition());
     let disks = conditions.flat_map(|condition| &condition.disks);
-    let missing = disks.filter(|disk| disk.state == DiskState::Away);
-    let directories: Vec<_> = missing.map(|disk| Some(disk.folder.clone())).collect();
+    let missing = disks.filter(|disk| disk.state == DiskState::Offline);
+    let directories: Vec<_> = missing.map(|disk| Some(disk.directory.clone())).collect();
     if directories.is_empty() {
         vec![None]
     } else {

@@ -92,7 +92,7 @@ pub(super) async fn look_up(replica: &Replica, lookups: &[Lookup]) -> Vec<bool> 
 /// Whether this node's copy of the row refers to the version. The copy may be stale, but its replacement then causes a
 /// notice. A pending version does not count, because only a quorum decides it.
 pub(super) fn is_named(replica: &Replica, (version, partition, key): &Lookup) -> bool {
-    let cell = (replica.epoch(*partition)).and_then(|epoch| replica.cells().load(epoch, key, Fetch::Head).ok());
+    let cell = (replica.epoch(*partition)).and_then(|epoch| replica.cells().load(epoch, key, Fetch::Metadata).ok());
     let row = cell.as_ref().and_then(|cell| live(&cell.value));
     row.is_some_and(|row| row.names(*version) && row.version().is_none_or(|version| version.is_live()))
 }
@@ -155,7 +155,7 @@ pub(super) async fn create(coordinator: &Coordinator) -> Result<(), CellsError> 
 /// Sends the notices for other nodes, independently of the rounds.
 #[boxed]
 pub(super) async fn deliver_forever(coordinator: &Coordinator) {
-    let interval = DELIVERY_INTERVAL.min(Duration::from_millis(coordinator.limits.collect_pause_ms));
+    let interval = DELIVERY_INTERVAL.min(Duration::from_millis(coordinator.limits.gc_interval_ms));
     let mut idle_at = None;
     let mut runner = Runner::new(coordinator);
     loop {

@@ -50,7 +50,7 @@ impl Collector {
     /// The delay before the next round, or before the next check of the space. It is shortened as soon as space is short,
     /// and zero during a sweep.
     pub(super) fn remaining_delay(&self, waited: Duration) -> Duration {
-        let interval = Duration::from_millis(self.coordinator.limits.collect_pause_ms);
+        let interval = Duration::from_millis(self.coordinator.limits.gc_interval_ms);
         let delay = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
             _ if self.sweep.is_behind => Duration::ZERO,
             true if self.collected() != CollectionCounts::default() => Duration::ZERO,
@@ -63,7 +63,7 @@ impl Collector {
     /// How long a round may spend on a sweep before it checks the candidates.
     pub(super) fn sweep_time(&self) -> Duration {
         match self.speed {
-            Speed::Throttled(_) => Duration::from_millis(self.coordinator.limits.collect_pause_ms),
+            Speed::Throttled(_) => Duration::from_millis(self.coordinator.limits.gc_interval_ms),
             Speed::Urgent => URGENT_DELAY,
         }
     }

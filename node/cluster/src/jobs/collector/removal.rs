@@ -231,7 +231,7 @@ impl Collector {
         let Some(epoch) = replica.epoch(dependent.partition) else {
             return Ok(None);
         };
-        let cell = replica.cells().load(epoch, &dependent.key, Fetch::Head)?.value;
+        let cell = replica.cells().load(epoch, &dependent.key, Fetch::Metadata)?.value;
         Ok(cell
             .accepted
             .filter(|row| row.content.live().is_some())

@@ -110,12 +110,12 @@ impl Collector {
         }
         let (coordinator, progress) = (&self.coordinator, &self.sweep.progress);
         let interval_s = match self.speed {
-            Speed::Urgent => coordinator.limits.scrub_pause_s.min(URGENT_INTERVAL_S),
-            Speed::Throttled(_) => coordinator.limits.scrub_pause_s,
+            Speed::Urgent => coordinator.limits.scrub_interval_s.min(URGENT_INTERVAL_S),
+            Speed::Throttled(_) => coordinator.limits.scrub_interval_s,
         };
         // Without the index, only a sweep finds the dependents of a dropped version. A disk can stay too full for the
         // index for weeks, and is then swept only after deletions.
-        let has_space = self.rows().taking() == WriteAdmission::Everything;
+        let has_space = self.rows().write_admission() == WriteAdmission::Everything;
         let is_due = coordinator.replica.repairs().workers.is_sweep_requested.swap(false, Ordering::Relaxed)
             || (!progress.is_indexed && (has_space || !self.sweep.covers_notices))
             || coordinator.due_us().abs_diff(progress.started_us) / 1_000_000 >= interval_s

@@ -66,7 +66,7 @@ impl Collector {
             .recovery
             .proves_absence::<NodeRules>(self.coordinator.recovery.now())
         {
-            return Err(ClusterError::Unreached);
+            return Err(ClusterError::NoQuorum);
         }
         Ok(parts.is_sole == Some(true))
     }

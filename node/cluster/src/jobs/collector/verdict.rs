@@ -166,7 +166,7 @@ impl Collector {
                     return Verdict::Dead(vec![proof]);
                 }
             }
-            Finding::Unreached => {}
+            Finding::NoQuorum => {}
         }
         // The replicas of a deleted bucket reject its requests, so the inquiry may never finish.
         self.dead_with_bucket_or(version, Verdict::unreached()).await
@@ -197,7 +197,7 @@ impl Collector {
     /// Whether the local row holds another value, or this node has no intact copy of the row. An absent row means that
     /// the upload is in progress or was interrupted, which is common while the disk is full.
     fn may_be_replaced(&self, (owner, version): &Version) -> bool {
-        let cell = self.coordinator.local_row(owner, Fetch::Head).ok().flatten();
+        let cell = self.coordinator.local_row(owner, Fetch::Metadata).ok().flatten();
         cell.is_none_or(|cell| cell.accepted.is_some() && !names(&cell, *version))
     }
 
@@ -210,7 +210,9 @@ impl Collector {
         }
         self.state.lock().steps += 1;
         let (coordinator, waiting) = (&self.coordinator, Verdict::waiting(WaitReason::UploadTimeout, 0));
-        let found = coordinator.read_row(&Target::of(version.0.clone()), Fetch::Head).await;
+        let found = coordinator
+            .read_row(&Target::of(version.0.clone()), Fetch::Metadata)
+            .await;
         let Some(row) = found.ok().and_then(|found| found.accepted) else {
             return Some(self.dead_with_bucket_or(version, waiting).await);
         };
@@ -331,7 +333,9 @@ fn passed_us(coordinator: &Coordinator, until_us: u64) -> u64 {
 /// written again.
 #[boxed]
 async fn read_replacement(coordinator: &Coordinator, version: &Version) -> Option<OpId> {
-    let found = coordinator.read_row(&Target::of(version.0.clone()), Fetch::Head).await;
+    let found = coordinator
+        .read_row(&Target::of(version.0.clone()), Fetch::Metadata)
+        .await;
     let row = found.ok()?.accepted?;
     (!row.content.live().is_some_and(|row| row.names(version.1))).then_some(row.op)
 }
@@ -345,7 +349,7 @@ pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> b
         && match coordinator.inquire_in_background(owner, *version, *until).await {
             Finding::Dead(_) => !may_be_lost_part(coordinator, owner, *until).await,
             Finding::Alive(_) => false,
-            Finding::Unreached => deleted_with_bucket(coordinator, owner, *version).await.is_some(),
+            Finding::NoQuorum => deleted_with_bucket(coordinator, owner, *version).await.is_some(),
         }
 }
 

@@ -101,7 +101,7 @@ impl Comparison {
 
     /// Schedules every partition once per repair interval, and the partitions of rows more often.
     async fn schedule_rounds(&self) {
-        let delay = Duration::from_millis(self.coordinator.limits.repair_pause_ms) / ROW_ROUNDS_PER_INTERVAL;
+        let delay = Duration::from_millis(self.coordinator.limits.repair_interval_ms) / ROW_ROUNDS_PER_INTERVAL;
         let (mut runner, clock) = (Runner::new(&self.coordinator), &self.coordinator.env.clock);
         for round in 0.. {
             let next_round = clock.monotonic() + delay;

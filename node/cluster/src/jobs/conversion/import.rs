@@ -63,7 +63,7 @@ pub async fn import_block(
         let have_all_replied = states.len() == place.sets.members().len();
         return have_all_replied
             .then_some(Imported::NotNeeded)
-            .ok_or(BlockError::Unreached);
+            .ok_or(BlockError::NoQuorum);
     }
     let data = match copy {
         Some(data) => data,
@@ -93,7 +93,7 @@ pub async fn import_block(
     match (replies.contains(&CallReply::Stored), replies.contains(&CallReply::Full)) {
         (true, _) => Ok(Imported::Restored),
         (false, true) => Err(BlockError::Full),
-        (false, false) => Err(BlockError::Unreached),
+        (false, false) => Err(BlockError::NoQuorum),
     }
 }
 

@@ -97,7 +97,7 @@ impl Conversion {
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_millis(self.coordinator.limits.collect_pause_ms).min(INTERVAL_MAX)
+        Duration::from_millis(self.coordinator.limits.gc_interval_ms).min(INTERVAL_MAX)
     }
 
     fn block_store(&self) -> &BlockStore {

@@ -84,7 +84,7 @@ impl Handover {
             if *disposal == Disposal::Kept {
                 continue;
             }
-            let now_us = replica.grace_start_us().ok_or(Interrupted::Unreached)?;
+            let now_us = replica.grace_start_us().ok_or(Interrupted::NoQuorum)?;
             let permit = self.permit(Removal::HandedOverReference(partition, place.view))?;
             let outcome = store.release(permit, reference.clone(), now_us).await?;
             dropped += usize::from(outcome != DropOutcome::Kept);

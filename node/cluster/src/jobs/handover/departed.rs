@@ -25,7 +25,7 @@ pub async fn remove_departed_rows(coordinator: &Coordinator) {
     let mut runner =
         Runner::removing(coordinator, Job::Sharding).woken_by(coordinator.replica.shards.fences.subscribe());
     let interval = Duration::from_millis(coordinator.limits.shard_interval_ms);
-    let shortest_delay = Duration::from_millis(coordinator.limits.sync_pause_ms).min(interval);
+    let shortest_delay = Duration::from_millis(coordinator.limits.sync_retry_delay_ms).min(interval);
     runner.start().await;
     loop {
         let mut is_finished = true;

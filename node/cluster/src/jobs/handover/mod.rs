@@ -57,9 +57,9 @@ impl Handover {
     pub(super) async fn run(&self) {
         let coordinator = &*self.coordinator;
         let mut runner = Runner::new(coordinator).woken_by(coordinator.layouts().changes());
-        let retry_delay = Duration::from_millis(coordinator.limits.sync_pause_ms);
+        let retry_delay = Duration::from_millis(coordinator.limits.sync_retry_delay_ms);
         // Runs continue while idle, to remove data that arrived after its partition was deleted.
-        let idle_delay = Duration::from_millis(coordinator.limits.repair_pause_ms);
+        let idle_delay = Duration::from_millis(coordinator.limits.repair_interval_ms);
         loop {
             let delay = if self.try_to_leave().await {
                 idle_delay
@@ -84,15 +84,15 @@ impl Handover {
         let replica = &self.coordinator.replica;
         let result = match replica.peer_trust() {
             // A restored directory may have the last copy of a partition that the node has left since the backup.
-            Some(trust) if !trust.is_accepted().await => Err(Interrupted::Unreached),
+            Some(trust) if !trust.is_accepted().await => Err(Interrupted::NoQuorum),
             Some(_) | None => self.leave().await,
         };
         self.state.set_offline(match result {
-            Err(Interrupted::Unreached) => self.offline_members(),
+            Err(Interrupted::NoQuorum) => self.offline_members(),
             Ok(()) | Err(_) => BTreeSet::new(),
         });
         if let Err(error) = &result
-            && !matches!(error, Interrupted::Unreached | Interrupted::ViewChanged)
+            && !matches!(error, Interrupted::NoQuorum | Interrupted::ViewChanged)
         {
             tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
             self.coordinator.progress(Job::Handover).failed(error);
@@ -142,7 +142,7 @@ impl Handover {
         }
         // After a start, the first check waits until the peers have confirmed the clock.
         if coordinator.check_clock().await.is_err() || !may_run(coordinator, Job::Handover) {
-            return Err(Interrupted::Unreached);
+            return Err(Interrupted::NoQuorum);
         }
         let progress = coordinator.progress(Job::Handover);
         progress.begin(due.len() as u64);
@@ -165,7 +165,7 @@ impl Handover {
             let mut report = pass.report();
             match outcome {
                 Ok(()) => {}
-                Err(error @ (Interrupted::ViewChanged | Interrupted::Unreached)) => return Err(error),
+                Err(error @ (Interrupted::ViewChanged | Interrupted::NoQuorum)) => return Err(error),
                 // The other partitions may not be affected.
                 Err(error) => {
                     report.error = Some(error.to_string());
@@ -239,7 +239,7 @@ impl Handover {
         self.coordinator.permit(Job::Handover, removal).ok_or_else(|| {
             match may_run(&*self.coordinator, Job::Handover) {
                 true => Interrupted::ViewChanged,
-                false => Interrupted::Unreached,
+                false => Interrupted::NoQuorum,
             }
         })
     }

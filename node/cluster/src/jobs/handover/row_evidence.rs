@@ -128,7 +128,7 @@ impl Pass<'_> {
     /// The metadata of a row, unless it has nothing that the owners or the operator could need.
     async fn live_head(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<Option<Accepted<Row>>, CellsError> {
         let replica = &self.coordinator.replica;
-        let head = match replica.read(|| replica.cells().load(epoch, key, Fetch::Head)).await {
+        let head = match replica.read(|| replica.cells().load(epoch, key, Fetch::Metadata)).await {
             Err(error) if error.is_corrupt() => None,
             loaded => loaded?.value.accepted,
         };

@@ -115,7 +115,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Err(Interrupted::BlockMissing { explanation, lost });
         }
         if !findings.is_synced {
-            return Err(Interrupted::Unreached);
+            return Err(Interrupted::NoQuorum);
         }
         self.check_view()?;
         Ok(self.scope.outcome(self.sources.announcement()))
@@ -138,7 +138,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         while let Some(adopted) = fetches.next().await {
             let adopted = match adopted {
                 // The pass continues without transferring data, to find the objects that only the missing disk has.
-                Err(error @ Interrupted::BlockStore(BlockStoreError::Blocks(BlocksError::Away { .. }))) => {
+                Err(error @ Interrupted::BlockStore(BlockStoreError::Blocks(BlocksError::Offline { .. }))) => {
                     findings.missing_disk = Some(error);
                     continue;
                 }

@@ -155,7 +155,11 @@ impl PartitionSync<'_, SuspectLeaves> {
             return None;
         }
         // This node's own reply comes first, so the read finds a difference, and writes the newest value back.
-        let fetch = if row.inline_bytes > 0 { Fetch::Full } else { Fetch::Head };
+        let fetch = if row.inline_bytes > 0 {
+            Fetch::Full
+        } else {
+            Fetch::Metadata
+        };
         let read = Box::pin(coordinator.read_stored(self.place.partition, &row.key, fetch));
         self.within_window(read, Result::is_ok).await.ok()?;
         let Some(value) = self

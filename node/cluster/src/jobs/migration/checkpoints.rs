@@ -62,7 +62,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         };
         // Other errors can concern the finished part too, such as a missing disk or a stale gate.
         let is_resumable = match &result {
-            Err(Interrupted::Unreached | Interrupted::Rejected(_)) => true,
+            Err(Interrupted::NoQuorum | Interrupted::Rejected(_)) => true,
             Err(Interrupted::BlockMissing { .. }) => S::PURPOSE == Purpose::Transition,
             Ok(_) | Err(_) => false,
         };

@@ -58,7 +58,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         if let Some(compared) = &compared
             && !coordinator.replica.is_block_partition(place.partition)
         {
-            self.raise(compared.floor()).await?;
+            self.raise(compared.watermark()).await?;
         }
         Ok(compared)
     }

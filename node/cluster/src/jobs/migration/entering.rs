@@ -52,9 +52,9 @@ impl<S: Scope> PartitionSync<'_, S> {
                     self.store_gates(&gates).await?;
                     protocol.on(SyncInput::Copied(Vec::new()))
                 }
-                SyncStep::Raise(floor) => return Ok(replica.rows().raise_floor(context, floor).await?),
+                SyncStep::Raise(watermark) => return Ok(replica.rows().raise_watermark(context, watermark).await?),
                 SyncStep::Ask(..) | SyncStep::Again { .. } | SyncStep::Gated(_) | SyncStep::Done(_) => {
-                    return Err(Interrupted::Unreached);
+                    return Err(Interrupted::NoQuorum);
                 }
             };
         }
@@ -66,7 +66,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             match self.store_locally(key, gate).await? {
                 CopyOutcome::AlreadyStored => {}
                 CopyOutcome::Stored => self.record_copy(Amount::row(key, gate)),
-                CopyOutcome::NeedsBody | CopyOutcome::Promised(_) => return Err(Interrupted::Unreached),
+                CopyOutcome::NeedsBody | CopyOutcome::Promised(_) => return Err(Interrupted::NoQuorum),
             }
         }
         Ok(self.coordinator.replica.rows().copies_durable().await?)
@@ -78,7 +78,7 @@ impl Migration {
     /// returns.
     pub(super) async fn keep_open(&self) {
         let mut runner = Runner::new(&self.coordinator).woken_by(self.coordinator.layouts().changes());
-        let retry_delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        let retry_delay = Duration::from_millis(self.coordinator.limits.sync_retry_delay_ms);
         loop {
             let failures = self.open_all().await;
             runner

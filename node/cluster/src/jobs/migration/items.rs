@@ -50,11 +50,11 @@ impl<S: Scope> PartitionSync<'_, S> {
                     self.rescue_values(lost).await?;
                     return Ok(replica.items().items_durable(context).await?);
                 }
-                Ok(false) | Err(Interrupted::Unreached) => self.check_view()?,
+                Ok(false) | Err(Interrupted::NoQuorum) => self.check_view()?,
                 Err(interrupted) => return Err(interrupted),
             }
         }
-        Err(Interrupted::Unreached)
+        Err(Interrupted::NoQuorum)
     }
 
     /// Copies the values that the sources could not supply from any other replica, or stores them as lost.
@@ -137,7 +137,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             let imported = self.import_items(id, node, state, &mut LostItems::new()).await;
             if !matches!(imported, Ok(true)) {
                 replica.items().set_items_need_sync(context, needs_sync).await?;
-                result = result.and(imported).and(Err(Interrupted::Unreached));
+                result = result.and(imported).and(Err(Interrupted::NoQuorum));
             }
         }
         replica.items().items_durable(context).await?;
@@ -167,7 +167,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let mut others = sets.members();
         others.retain(|node| *node != me && !absent.contains(node));
         let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
-        let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
+        let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
         loop {
             let vote = |node| match node == me || states.contains_key(&node) {
                 true => Vote::Yes,
@@ -182,7 +182,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             match next {
                 Ok(Some((node, state))) => states.extend(state.map(|state| (node, state))),
                 Ok(None) | Err(_) if has_quorum => return Ok(states),
-                Ok(None) | Err(_) => return Err(Interrupted::Unreached),
+                Ok(None) | Err(_) => return Err(Interrupted::NoQuorum),
             }
         }
     }
@@ -233,7 +233,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Removes the values of this replica that the source has deleted.
     async fn import_deletions(&self, node: NodeId) -> Result<(), Interrupted> {
         let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
-        let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
+        let state = self.source_state(node).await.ok_or(Interrupted::NoQuorum)?;
         let (items, mut next) = (replica.items(), Some(RowKey::new()));
         while let Some(from) = next {
             let Some(snapshot) = items.snapshot_items(context, from).await?.starting_at_first_item() else {
@@ -241,7 +241,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             };
             let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
             let Some(ItemReply::Pulled(pulled)) = reply else {
-                return Err(Interrupted::Unreached);
+                return Err(Interrupted::NoQuorum);
             };
             replica.cells().ready().await?;
             let source = (node, &state.summary);
@@ -269,7 +269,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 SyncStep::Done => return Ok(true),
                 SyncStep::Wait => return Ok(false),
                 SyncStep::Send(id, Pull::Summary) => {
-                    let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
+                    let state = self.source_state(node).await.ok_or(Interrupted::NoQuorum)?;
                     replica.items().import_summary(context, (id, node), state).await?
                 }
                 SyncStep::Send(id, Pull::Page(from)) => {
@@ -279,7 +279,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                         .await?;
                     let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
                     let Some(ItemReply::Pulled(pulled)) = reply else {
-                        return Err(Interrupted::Unreached);
+                        return Err(Interrupted::NoQuorum);
                     };
                     for (key, row) in &pulled.page.rows {
                         for dot in row.lost() {

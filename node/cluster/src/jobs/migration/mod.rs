@@ -150,8 +150,8 @@ impl Migration {
         let mut runner = Runner::new(&self.coordinator).woken_by(self.coordinator.layouts().changes());
         let limits = &self.coordinator.limits;
         let (delay, idle) = (
-            Duration::from_millis(limits.sync_pause_ms),
-            Duration::from_millis(limits.repair_pause_ms),
+            Duration::from_millis(limits.sync_retry_delay_ms),
+            Duration::from_millis(limits.repair_interval_ms),
         );
         loop {
             let remaining = self.sync_due().await;
@@ -267,7 +267,7 @@ impl Migration {
         }
         // Fails early, so that partitions which can be synced do not have to wait.
         if sync.has_no_quorum() {
-            return Err(Interrupted::Unreached);
+            return Err(Interrupted::NoQuorum);
         }
         sync.measure().await;
         let items = match self.coordinator.replica.is_block_partition(partition) {

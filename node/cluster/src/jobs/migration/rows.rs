@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_env::{Boxed, CollectTree};
 use trellis_link::Lane;
 use trellis_locks::Mutex;
@@ -154,8 +154,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                     self.pull_from_all(&mut pass, round, &pull, self.step_timeout());
                     SyncStep::Wait
                 }
-                SyncStep::Raise(floor) => {
-                    self.raise(floor).await?;
+                SyncStep::Raise(watermark) => {
+                    self.raise(watermark).await?;
                     protocol.on(SyncInput::Raised)
                 }
                 SyncStep::Copy(rows) => {
@@ -166,7 +166,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     protocol.on(SyncInput::Copied(uncopied.blocked))
                 }
                 SyncStep::Again { above } => self.settle_page(&mut protocol, &mut pass, above).await?,
-                SyncStep::Ask(..) | SyncStep::Gated(_) => return Err(Interrupted::Unreached),
+                SyncStep::Ask(..) | SyncStep::Gated(_) => return Err(Interrupted::NoQuorum),
                 SyncStep::Wait => self.next_step(&mut protocol, &mut pass, self.step_timeout()).await?,
             };
         }
@@ -234,10 +234,10 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Some(reply) = pass.calls.next() => self.on_reply(protocol, pass, reply),
                 () = &mut straggler_timeout => {
                     straggler_timeout = self.coordinator.straggler_timer(&self.place);
-                    protocol.on(SyncInput::Patience)
+                    protocol.on(SyncInput::StragglerTimeout)
                 }
                 () = &mut deadline, if pass.calls.is_empty() => return Err(match pass.obstacles.is_empty() {
-                    true => Interrupted::Unreached,
+                    true => Interrupted::NoQuorum,
                     false => Interrupted::Rejected(explain(self.coordinator, &self.place, &pass.obstacles)),
                 }),
             };
@@ -264,7 +264,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         if let Some(obstacle) = Obstacle::of(&reply, &body).filter(|_| round == pass.round) {
             if obstacle == Obstacle::Full
-                && !lacks(NodeFlaw::FullReplicaBlocksSync)
+                && !has_flaw(NodeFlaw::FullReplicaBlocksSync)
                 && let Ok(vote) = decode(&body)
             {
                 pass.obstacles.insert(node, Obstacle::Unstored);
@@ -307,10 +307,15 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     /// Durably raises this node's purge watermark. That opens the partition, so the gates and fences are stored first.
-    pub(crate) async fn raise(&self, floor: Stamp) -> Result<(), Interrupted> {
+    pub(crate) async fn raise(&self, watermark: Stamp) -> Result<(), Interrupted> {
         Box::pin(self.open(self.step_timeout())).await?;
         let context = self.place.sync_context();
-        Ok(self.coordinator.replica.rows().raise_floor(context, floor).await?)
+        Ok(self
+            .coordinator
+            .replica
+            .rows()
+            .raise_watermark(context, watermark)
+            .await?)
     }
 
     pub(super) fn page_limit(&self) -> u32 {

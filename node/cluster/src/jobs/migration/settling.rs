@@ -6,7 +6,7 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_link::Lane;
 use trellis_spec::layout::{GatedRow, PageSettling, SettledRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::Call;
@@ -131,8 +131,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                 }
                 SyncStep::Wait => self.next_step(&mut protocol, pass, self.step_timeout()).await?,
                 SyncStep::Done(_) => break,
-                SyncStep::Pull { .. } if !lacks(NodeFlaw::SyncStopsAtFirstRow) => return Ok(None),
-                SyncStep::Pull { .. } | SyncStep::Raise(_) | SyncStep::Copy(_) => return Err(Interrupted::Unreached),
+                SyncStep::Pull { .. } if !has_flaw(NodeFlaw::SyncStopsAtFirstRow) => return Ok(None),
+                SyncStep::Pull { .. } | SyncStep::Raise(_) | SyncStep::Copy(_) => return Err(Interrupted::NoQuorum),
             };
         }
         self.finish_row(key, before, pass).await;
@@ -170,7 +170,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn local_value(&self, key: &RowKey) -> Option<Accepted<Row>> {
         let replica = &self.coordinator.replica;
         let epoch = replica.epoch(self.place.partition)?;
-        let cell = replica.read(|| replica.cells().load(epoch, key, Fetch::Head)).await;
+        let cell = replica.read(|| replica.cells().load(epoch, key, Fetch::Metadata)).await;
         cell.ok()?.value.accepted
     }
 

@@ -48,7 +48,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Ok(Routed::Here(None));
         };
         if !coordinator.allows_settle(self.place.partition) {
-            return Err(Interrupted::Unreached);
+            return Err(Interrupted::NoQuorum);
         }
         let fence = coordinator.local_fence(self.place.partition, stored_key);
         let (object, mut row) = (object_key_of(stored_key), stored_key.clone());
@@ -58,11 +58,11 @@ impl<S: Scope> PartitionSync<'_, S> {
                 // A forced layout may have rolled back the shard map. Such a map would make the sync skip rows that the
                 // shard serves, and the previous owners would then drop them.
                 _ if !is_reconciled(coordinator) && self.place.view.lo < coordinator.recovery.metadata_lost() => {
-                    return Err(Interrupted::Unreached);
+                    return Err(Interrupted::NoQuorum);
                 }
                 RepairRoute::ReadMap(bucket) => {
                     let map = coordinator.read_shard_map(bucket).await;
-                    router.on_map(bucket, map.map_err(|_| Interrupted::Unreached)?);
+                    router.on_map(bucket, map.map_err(|_| Interrupted::NoQuorum)?);
                 }
                 RepairRoute::Skip => return Ok(Routed::Handled),
                 RepairRoute::ThroughMap(bucket) => break bucket,
@@ -82,8 +82,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                 .await
             {
                 SettleOutcome::Settled(chosen) => chosen,
-                SettleOutcome::Unreached if self.has_no_quorum() => return Err(Interrupted::Unreached),
-                SettleOutcome::Unreached => return Ok(Routed::Failed(None)),
+                SettleOutcome::NoQuorum if self.has_no_quorum() => return Err(Interrupted::NoQuorum),
+                SettleOutcome::NoQuorum => return Ok(Routed::Failed(None)),
                 SettleOutcome::Gated => match self.job.gatekeeper.behind_gate(bucket).await {
                     GatedRow::BucketGone => return Ok(Routed::Handled),
                     GatedRow::BucketThere => return Err(Interrupted::Gated),

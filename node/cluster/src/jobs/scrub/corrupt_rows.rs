@@ -261,7 +261,7 @@ async fn restore_body(
         }
     }
     let head = replica
-        .read(|| replica.cells().load(epoch, key, Fetch::Head))
+        .read(|| replica.cells().load(epoch, key, Fetch::Metadata))
         .await?
         .value;
     let Some(digest) = head.accepted.and_then(|head| head.content.live()?.body_digest()) else {

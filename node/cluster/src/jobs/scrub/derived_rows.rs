@@ -47,7 +47,7 @@ pub(super) async fn restore<'a>(
     };
     let Some(mut newest) = derived_row else { return Ok(()) };
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);
-    let timeout = Duration::from_millis(coordinator.limits.patience_ms);
+    let timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
     for node in place.sets.members() {
         let copy = coordinator.fetch_stored(&place, node, row, timeout).await;
         newest = derived::newest::<_, NodeRules>(newest, copy);

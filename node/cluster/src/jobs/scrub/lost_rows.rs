@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use trellis_env::boxed;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::loss::{Holding, Loss, Survey, may_revert, promises};
 use trellis_spec::register::{Accepted, Fetch, Purpose, Request};
@@ -32,7 +32,12 @@ pub(super) async fn resolve(
     let replica = &coordinator.replica;
     let (place, logical_key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
     let query = |request| coordinator.survey_row(&place, &logical_key, request);
-    let mut replies = query(Request::Read(if head.is_some() { Fetch::Full } else { Fetch::Head })).await;
+    let mut replies = query(Request::Read(if head.is_some() {
+        Fetch::Full
+    } else {
+        Fetch::Metadata
+    }))
+    .await;
     let vote = |node| match replies.get(&node) {
         Some(Holding::Intact(_)) => Vote::Yes,
         Some(Holding::Bodiless(_) | Holding::Corrupt) | None => Vote::No,
@@ -42,7 +47,7 @@ pub(super) async fn resolve(
     }
     // A row that has moved to another shard is removed from this one anyway.
     let has_moved = place.stored_key(&logical_key) != *key && !place.is_joint();
-    if has_moved || lacks(NodeFlaw::LossNeverDeclared) {
+    if has_moved || has_flaw(NodeFlaw::LossNeverDeclared) {
         return Ok(false);
     }
     let decide = |replies: &Replies, rule: &dyn Fn(Survey<'_, Row>) -> Option<Loss>| {
@@ -55,7 +60,7 @@ pub(super) async fn resolve(
         .filter(|_| coordinator.changed_place(&place).is_none())
     };
     if let Some(head) = &head {
-        for (node, reply) in query(Request::Read(Fetch::Head)).await {
+        for (node, reply) in query(Request::Read(Fetch::Metadata)).await {
             if let (Some(Holding::Corrupt), Holding::Intact(Some(other))) = (replies.get(&node), reply) {
                 replies.insert(node, Holding::Bodiless(other));
             }

@@ -101,7 +101,7 @@ impl Scrub {
     }
 
     async fn scrub_rows(&self) {
-        let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s).min(ROWS_INTERVAL_MAX);
+        let delay = Duration::from_secs(self.coordinator.limits.scrub_interval_s).min(ROWS_INTERVAL_MAX);
         loop {
             self.verify_rows(Speed::Throttled).await;
             Runner::new(&self.coordinator).by_calendar(delay).await;
@@ -111,7 +111,7 @@ impl Scrub {
     /// Runs passes at the scrub interval, which continues across restarts. A pass that an operator requests runs at
     /// full speed, and includes the rows.
     async fn scrub_blocks(&self) {
-        let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s);
+        let delay = Duration::from_secs(self.coordinator.limits.scrub_interval_s);
         let mut runner = Runner::new(&self.coordinator);
         let mut due_in = self.first_pass_delay(delay);
         loop {

@@ -66,7 +66,7 @@ async fn collect_ranges(
         }
         let permit = &coordinator
             .permit(Job::TombstoneGc, Removal::Rows)
-            .ok_or(ClusterError::Unreached)?;
+            .ok_or(ClusterError::NoQuorum)?;
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let row = coordinator.read_live(Address::bucket(bucket_in(&keys[0]))).await?;
             if let Some(bucket) = row.as_ref().and_then(Row::bucket) {

@@ -40,7 +40,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::{Contention, Coordinator};
 use crate::inventory::retries::{Cause, RetrySchedule};
 use crate::permit::{Clock, Removal, may_run};
-use crate::replica::rows::floors::REQUEST_MAX_ROWS;
+use crate::replica::rows::watermarks::REQUEST_MAX_ROWS;
 
 /// One replica checks a tombstone as soon as it is old enough. Each further replica waits for another `tombstone_age_s`
 /// divided by this number.

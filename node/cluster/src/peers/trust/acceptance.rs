@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_env::tags::message::RECALL;
 use trellis_link::{Lane, Message, Network, PeerId};
 use trellis_spec::incarnation::{
@@ -182,7 +182,8 @@ impl PeerTrust {
             was_reported::<NodeRules>(logs.reports.sealed(peer).chain([last]), *stored)
                 && logs.history.get().contains::<NodeRules>(*stored)
         };
-        let Some(missing) = stored.filter(|stored| !is_contained(stored) && !lacks(NodeFlaw::OldCopyUnnoticed)) else {
+        let Some(missing) = stored.filter(|stored| !is_contained(stored) && !has_flaw(NodeFlaw::OldCopyUnnoticed))
+        else {
             return Some(());
         };
         {

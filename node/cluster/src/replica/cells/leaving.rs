@@ -1,7 +1,7 @@
 //! Removes the data of an epoch that this node has left.
 
 use bytes::Bytes;
-use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
+use trellis_env::tags::table::{DISAGREEMENTS, HEADS, INLINE_BODIES, TALLIES, WATERMARKS};
 use trellis_storage::{Change, SpaceClass};
 
 use super::Cells;
@@ -50,7 +50,7 @@ impl Cells {
     ) -> impl Iterator<Item = Result<Vec<Bytes>, CellsError>> {
         let tables = ITEM_TABLES
             .into_iter()
-            .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS]);
+            .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, WATERMARKS]);
         tables.map(move |table| {
             let start = physical(table, epoch, &[]);
             Ok(self.rows.keys(&start, &end_of(&start), limit)?.value)

@@ -5,7 +5,7 @@
 //! layout in which this node became its replica. A node that rejoins a partition therefore sees none of its old rows,
 //! from the moment it learns the new layout.
 //!
-//! The purge watermark (`floor`) is stored under the same epoch, and is raised in the batch that purges a tombstone. A
+//! The purge watermark is stored under the same epoch, and is raised in the batch that purges a tombstone. A
 //! reader that finds no row, and reads the watermark *afterwards*, therefore sees one that covers every tombstone it
 //! missed.
 //!
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use trellis_env::tags::table::{FLOORS, HEADS, INLINE_BODIES};
+use trellis_env::tags::table::{HEADS, INLINE_BODIES, WATERMARKS};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
@@ -140,8 +140,8 @@ impl Cells {
     }
 
     /// The purge watermark of the epoch; `None` if it was never raised.
-    pub fn floor(&self, epoch: PartitionEpoch) -> Result<Versioned<Option<Stamp>>, CellsError> {
-        let stored = self.rows.get(&physical(FLOORS, epoch, &[]))?;
+    pub fn watermark(&self, epoch: PartitionEpoch) -> Result<Versioned<Option<Stamp>>, CellsError> {
+        let stored = self.rows.get(&physical(WATERMARKS, epoch, &[]))?;
         Ok(Versioned {
             value: stored.value.as_deref().map(decode).transpose()?,
             written_at: stored.written_at,
@@ -177,7 +177,7 @@ impl Cells {
         let mut keys = self.keys(epoch, from, to, limit + 1)?.into_iter();
         let mut cells = Vec::new();
         for key in keys.by_ref().take(limit) {
-            match self.load(epoch, &key, Fetch::Head) {
+            match self.load(epoch, &key, Fetch::Metadata) {
                 Err(error) if error.is_corrupt() => {}
                 loaded => cells.push((key, loaded?.value)),
             }
@@ -243,7 +243,7 @@ impl Cells {
     /// The first epoch at or after `from` that has any data.
     pub fn next_epoch(&self, from: PartitionEpoch) -> Result<Option<PartitionEpoch>, CellsError> {
         let mut next = None;
-        for table in [HEADS, FLOORS].into_iter().chain(ITEM_TABLES) {
+        for table in [HEADS, WATERMARKS].into_iter().chain(ITEM_TABLES) {
             let keys = self.rows.keys(&physical(table, from, &[]), &[table + 1], 1)?.value;
             let epoch = keys.first().and_then(|key| epoch_of(key));
             next = next.into_iter().chain(epoch).min();

@@ -220,7 +220,7 @@ impl Cells {
 
     fn has_counterpart(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<bool, CellsError> {
         let counterpart = counterpart_of(key);
-        match self.load(epoch, &counterpart, Fetch::Head) {
+        match self.load(epoch, &counterpart, Fetch::Metadata) {
             // The repair of the row discards the totals.
             Err(error) if error.is_corrupt() => Ok(false),
             loaded => Ok(is_pairable(&counterpart, &loaded?.value)),

@@ -3,7 +3,7 @@
 //! The other replicas keep accepting writes, so there is no limit to the rows that a full replica is missing. Changes
 //! that add such rows get only a part of the reserve, and leave the rest to those that remove data.
 
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_spec::register::{Accepted, Cell, Purpose, Request};
 use trellis_spec::replica::{Change, Changes, Operation, RowRef, Transaction};
 use trellis_spec::row::{Object, Row, bucket_of, is_purgeable};
@@ -30,7 +30,7 @@ pub(in crate::replica) fn space_class(
             Operation::Row(Request::WriteBack(_)) | Operation::Key(_, version::Request::Row(_, Request::WriteBack(_)))
         );
         return match is_write_back {
-            true if lacks(NodeFlaw::WriteBacksUseReserve) => SpaceClass::Upkeep,
+            true if has_flaw(NodeFlaw::WriteBacksUseReserve) => SpaceClass::Upkeep,
             true => SpaceClass::WriteBack,
             false if is_migrated() => SpaceClass::Migration,
             false => SpaceClass::New,

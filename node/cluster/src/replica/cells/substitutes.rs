@@ -1,6 +1,6 @@
 //! Scans that continue past rows whose metadata is corrupt, without reporting them as absent.
 
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_env::tags::table::HEADS;
 use trellis_spec::register::{Cell, Content, OpId};
 use trellis_spec::row::{Manifest, Row, gate_and_fence_keys};
@@ -43,7 +43,7 @@ impl Cells {
         substitute: &Cell<V>,
     ) -> Result<Versioned<Range<V>>, CellsError> {
         match self.scan_as(epoch, from, to, limit, max_bytes) {
-            Err(error) if error.is_corrupt() && !lacks(NodeFlaw::SyncStopsAtFirstRow) => {}
+            Err(error) if error.is_corrupt() && !has_flaw(NodeFlaw::SyncStopsAtFirstRow) => {}
             scanned => return scanned,
         }
         let start = physical(HEADS, epoch, from);

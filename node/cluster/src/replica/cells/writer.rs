@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES};
+use trellis_env::tags::table::{DISAGREEMENTS, HEADS, INLINE_BODIES, WATERMARKS};
 use trellis_spec::block::usage::is_relocation;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
@@ -267,7 +267,7 @@ impl<'a> Writer<'a> {
     pub(in crate::replica) fn remove(&mut self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
         let (mut removed, mut changes, absent) = (Vec::with_capacity(keys.len()), Batch::new(), Cell::default());
         for key in keys {
-            let (before, has_body) = match self.cells.load(epoch, key, Fetch::Head) {
+            let (before, has_body) = match self.cells.load(epoch, key, Fetch::Metadata) {
                 // The totals are discarded, so that a recount corrects the digests and counters.
                 Err(error) if error.is_corrupt() => {
                     self.discard_totals(epoch);
@@ -305,8 +305,8 @@ impl<'a> Writer<'a> {
     }
 
     /// Raises the purge watermark of the epoch.
-    pub(crate) fn raise(&mut self, epoch: PartitionEpoch, floor: Stamp) -> Result<Position, CellsError> {
-        self.purge(epoch, &[], floor)
+    pub(crate) fn raise(&mut self, epoch: PartitionEpoch, watermark: Stamp) -> Result<Position, CellsError> {
+        self.purge(epoch, &[], watermark)
     }
 
     /// Atomically removes these tombstones and raises the purge watermark of the epoch. Tombstones have no body.
@@ -314,13 +314,13 @@ impl<'a> Writer<'a> {
         &mut self,
         epoch: PartitionEpoch,
         tombstones: &[&'k RowKey],
-        floor: Stamp,
+        watermark: Stamp,
     ) -> Result<Position, CellsError> {
-        let load = |key: &&'k RowKey| Ok((*key, self.cells.load(epoch, key, Fetch::Head)?.value));
+        let load = |key: &&'k RowKey| Ok((*key, self.cells.load(epoch, key, Fetch::Metadata)?.value));
         let before: BTreeMap<&RowKey, Cell<Row>> = tombstones.iter().map(load).collect::<Result<_, CellsError>>()?;
         let removal = |key: &&RowKey| (physical(HEADS, epoch, key), Change::Remove);
         let mut batch: Batch = tombstones.iter().map(removal).collect();
-        batch.push((physical(FLOORS, epoch, &[]), Change::Put(encode(&floor))));
+        batch.push((physical(WATERMARKS, epoch, &[]), Change::Put(encode(&watermark))));
         let position = self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
         for (key, before) in before {
             if let Some(ledger) = self.state.ledgers.get_mut(&epoch) {

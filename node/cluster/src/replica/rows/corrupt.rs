@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{
-    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, FLOORS, GARBAGE,
-    HEADS, INLINE_BODIES, LAYOUTS, SCRUB, TALLIES,
+    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, GARBAGE, HEADS,
+    INLINE_BODIES, LAYOUTS, SCRUB, TALLIES, WATERMARKS,
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
@@ -198,7 +198,7 @@ impl RowRepair<'_> {
     /// Replaces a corrupt row that is not replicated, if the node can do that alone.
     fn rewrite_local(&self, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
         let change = match physical_key.first() {
-            Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(physical_key),
+            Some(&(CEILINGS | DISAGREEMENTS | WATERMARKS | TALLIES)) => return self.rewrite_in_partition(physical_key),
             Some(&LAYOUTS) if self.replica.layouts.rewrite(physical_key)? => return Ok(Corrupt::Resolved),
             // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
             // reference.
@@ -235,7 +235,7 @@ impl RowRepair<'_> {
             }
             (_, Some(epoch)) if self.replica.epoch(partition) != Some(epoch) => Change::Remove,
             (TALLIES, Some(epoch)) => return rows.discard_counters(epoch).map(|()| Corrupt::Resolved),
-            (FLOORS, _) => {
+            (WATERMARKS, _) => {
                 let watermark = derived::watermark::<NodeRules>(now_us, rows.ceiling(partition)?);
                 Change::Put(encode(&watermark))
             }
@@ -271,7 +271,7 @@ impl RowRepair<'_> {
 
     fn examine_register(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<Corrupt, CellsError> {
         let mut rows = self.replica.cells.lock(epoch.partition);
-        let head = match self.replica.cells.load(epoch, key, Fetch::Head) {
+        let head = match self.replica.cells.load(epoch, key, Fetch::Metadata) {
             Err(error) if error.is_corrupt() => {
                 let ceiling = rows.ceiling_of(epoch, key, self.replica.env.clock.wall_us())?;
                 return Ok(Corrupt::Head(epoch, key.to_vec(), ceiling));
@@ -324,7 +324,7 @@ impl RowRepair<'_> {
         offered: &Accepted<Row>,
     ) -> Result<bool, CellsError> {
         let _rows = self.replica.cells.lock(epoch.partition);
-        let stored_value = self.replica.cells.load(epoch, key, Fetch::Head)?.value.accepted;
+        let stored_value = self.replica.cells.load(epoch, key, Fetch::Metadata)?.value.accepted;
         let body = offered.content.live().and_then(|row| row.clone().detach());
         let Some(body) = body.filter(|_| {
             stored_value.is_some_and(|stored_value| restores(&stored_value, offered) && !is_altered(offered))
@@ -337,7 +337,7 @@ impl RowRepair<'_> {
     /// Restores the inline body of a version from the current row of its key, or the reverse. Returns whether it did.
     pub(crate) fn restore_body_locally(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<bool, CellsError> {
         let _rows = self.replica.cells.lock(epoch.partition);
-        let mut cell = self.replica.cells.load(epoch, key, Fetch::Head)?.value;
+        let mut cell = self.replica.cells.load(epoch, key, Fetch::Metadata)?.value;
         let body = live_mut(&mut cell).and_then(|row| {
             let other = physical(INLINE_BODIES, epoch, &row_with_copy(key, row)?);
             let body = self.replica.cells.rows.get(&other).ok()?.value?;

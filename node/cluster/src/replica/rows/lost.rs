@@ -85,7 +85,7 @@ impl RowRepair<'_> {
         let _rows = cells.lock(epoch.partition);
         let error = cells.load(epoch, key, Fetch::Full).err();
         let is_undeclared = error.is_some_and(|error| error.is_corrupt() && !matches!(error, CellsError::LostBody));
-        let cell = cells.load(epoch, key, Fetch::Head)?.value;
+        let cell = cells.load(epoch, key, Fetch::Metadata)?.value;
         cold::check()?;
         if !is_undeclared || cell.accepted.as_ref() != Some(head) {
             return Ok(false);

@@ -2,7 +2,6 @@
 
 pub(crate) mod abridged;
 pub(crate) mod corrupt;
-pub(crate) mod floors;
 pub(crate) mod incomplete;
 pub mod known_runs;
 pub(crate) mod local;
@@ -13,6 +12,7 @@ pub(crate) mod scan;
 pub(crate) mod search;
 pub mod tombstone_runs;
 pub(crate) mod usage;
+pub(crate) mod watermarks;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::peer::CallReply;

@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::seeded::{NodeFlaw, has_flaw};
 use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::Pulled;
 use trellis_spec::peer::CallReply;
@@ -61,15 +61,15 @@ impl RowReplica<'_> {
             Extent::Leaves(leaves) => self.scan_leaves(epoch, leaves, from, limit).await?,
         };
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
-        let floor = self.replica.cells.floor(epoch)?;
+        let watermark = self.replica.cells.watermark(epoch)?;
         let (fencing_input, admitted) = self.replica.admit_for_row(context, &first)?;
-        self.replica.durable(range.written_at.max(floor.written_at)).await?;
+        self.replica.durable(range.written_at.max(watermark.written_at)).await?;
         let Range { cells, bound } = range.value;
-        let sends_rows = !lacks(NodeFlaw::EmptyPulls);
+        let sends_rows = !has_flaw(NodeFlaw::EmptyPulls);
         let pulled = Pulled {
             rows: cells.into_iter().filter(|_| sends_rows).collect(),
             bound: bound.filter(|_| sends_rows),
-            floor: floor.value.unwrap_or_default(),
+            watermark: watermark.value.unwrap_or_default(),
         };
         // A replay compares the page with the stored rows, which a substitute does not match.
         if let Some(page_recorder) = &page_recorder
@@ -81,8 +81,8 @@ impl RowReplica<'_> {
                 cells: &pulled.rows,
                 bound: pulled.bound.as_ref(),
             };
-            let (extent, floor) = (*extent, pulled.floor);
-            let step = page_recorder.read(admitted, fencing_input, &page, PageOf::Pull { extent, floor });
+            let (extent, watermark) = (*extent, pulled.watermark);
+            let step = page_recorder.read(admitted, fencing_input, &page, PageOf::Pull { extent, watermark });
             step.into_iter().for_each(|step| page_recorder.record(step));
         }
         Ok(CallReply::Pulled(pulled))

@@ -40,7 +40,7 @@ impl ShardReplica<'_> {
             let mut rows = replica.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&replica.admit(context)?);
             self.check_row_fence(context, epoch, key)?;
-            let before = replica.cells.load(epoch, key, Fetch::Head)?;
+            let before = replica.cells.load(epoch, key, Fetch::Metadata)?;
             let gate = replica.gate(epoch, gate_of(key).as_deref())?.value.gate;
             cold::check().map_err(CellsError::from)?;
             let Copied::Taken(after) = before.value.merge(head) else {

@@ -103,7 +103,7 @@ impl ShardReplica<'_> {
             let (value, written_at) = (None, Position::default());
             return Ok(Versioned { value, written_at });
         }
-        let Versioned { value, written_at } = self.replica.cells.load(epoch, &Fence::key(shard), Fetch::Head)?;
+        let Versioned { value, written_at } = self.replica.cells.load(epoch, &Fence::key(shard), Fetch::Metadata)?;
         let value = match value.accepted.map(|accepted| accepted.content) {
             Some(Content::Value(Row::Fence(fence))) => Some(fence),
             Some(Content::Value(_) | Content::Tombstone) | None => None,

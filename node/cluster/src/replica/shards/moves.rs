@@ -36,12 +36,12 @@ impl ShardReplica<'_> {
             Err(rejection) => return Err(rejection),
         };
         let response = match (request, context.fence) {
-            (Request::Floor, Some((shard, _))) => {
+            (Request::Watermark, Some((shard, _))) => {
                 self.check_fence(context, epoch, shard)?;
-                let floor = self.replica.cells.floor(epoch)?;
-                self.replica.durable(floor.written_at).await?;
+                let watermark = self.replica.cells.watermark(epoch)?;
+                self.replica.durable(watermark.written_at).await?;
                 self.replica.rows().copies_durable().await?;
-                Response::Floor(floor.value.unwrap_or_default())
+                Response::Watermark(watermark.value.unwrap_or_default())
             }
             (Request::Pull { from, to }, Some(_)) => {
                 Response::Pulled(self.pull_range(context, epoch, &from, &to).await?)
@@ -51,7 +51,7 @@ impl ShardReplica<'_> {
                 let fence = self.fence(epoch, shard)?;
                 Response::IsClean(fence.is_some_and(|fence| self.is_clean(epoch, &fence)))
             }
-            (Request::Floor | Request::Pull { .. } | Request::Copy(_) | Request::IsClean, None) => {
+            (Request::Watermark | Request::Pull { .. } | Request::Copy(_) | Request::IsClean, None) => {
                 return Ok(CallReply::Failed);
             }
             (Request::Fetch(keys), _) => {
@@ -94,16 +94,16 @@ impl ShardReplica<'_> {
         let (limit, max_bytes) = (self.replica.limits.scan_max_rows, self.replica.limits.scan_max_bytes);
         let read_page = |limit| {
             let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
-            let floor = self.replica.cells.floor(epoch)?;
+            let watermark = self.replica.cells.watermark(epoch)?;
             // Under a newer view or fence, the rows may have been removed during the scan.
             self.replica.admit(context)?;
             self.check_row_fence(context, epoch, from)?;
-            Ok((range, floor))
+            Ok((range, watermark))
         };
-        let (range, floor) = self.replica.serve_page(limit, read_page).await?;
-        self.replica.durable(range.written_at.max(floor.written_at)).await?;
-        let (Range { cells: rows, bound }, floor) = (range.value, floor.value.unwrap_or_default());
-        Ok(Pulled { rows, bound, floor })
+        let (range, watermark) = self.replica.serve_page(limit, read_page).await?;
+        self.replica.durable(range.written_at.max(watermark.written_at)).await?;
+        let (Range { cells: rows, bound }, watermark) = (range.value, watermark.value.unwrap_or_default());
+        Ok(Pulled { rows, bound, watermark })
     }
 
     async fn copy_rows(

@@ -11,7 +11,7 @@ pub(super) use stored::Location;
 use std::ops::ControlFlow;
 
 use futures_util::FutureExt;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::gate::Gate;
 use trellis_spec::local;
 use trellis_spec::peer::CallReply;
@@ -121,7 +121,7 @@ impl Replica {
         let context = request.context;
         let (key, value) = match adoption {
             Adoption::View(view) => return Ok(self.layouts.adopt_view(context.partition, view)?),
-            Adoption::Floor(floor) => return self.rows().raise_floor(context, floor).await,
+            Adoption::Watermark(watermark) => return self.rows().raise_watermark(context, watermark).await,
             Adoption::Gate(GateRef::Named, gate) => {
                 (request.gate_key.ok_or(ReplicaError::Declined)?.to_vec(), gate_row(gate))
             }
@@ -248,8 +248,9 @@ impl Replica {
         let (Operation::Row(request), Changes::Row(_)) = (operation, &transaction.changes) else {
             return false;
         };
-        let drops_promise = matches!(request, register::Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
-        drops_promise || lacks(NodeFlaw::ChangesLost) && self.env.random_u64().is_multiple_of(50)
+        let drops_promise =
+            matches!(request, register::Request::Prepare { .. }) && has_flaw(NodeFlaw::PromisesForgotten);
+        drops_promise || has_flaw(NodeFlaw::ChangesLost) && self.env.random_u64().is_multiple_of(50)
     }
 
     /// Whether the current row of a key agrees with its version rows. The caller holds the partition's lock.

@@ -201,9 +201,9 @@ impl Store for StoredKey<'_> {
         openness.map_err(|error| unreadable(error, &mut self.failure))
     }
 
-    fn floor(&mut self) -> Loaded<Stamp> {
-        let floor = self.replica.cells.floor(self.epoch);
-        Ok(self.track(floor)?.unwrap_or_default())
+    fn watermark(&mut self) -> Loaded<Stamp> {
+        let watermark = self.replica.cells.watermark(self.epoch);
+        Ok(self.track(watermark)?.unwrap_or_default())
     }
 
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>> {

@@ -54,7 +54,12 @@ impl VersionReplica<'_> {
             .rows
             .get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
         let agreed = mark.is_ok_and(|mark| mark.value.is_none());
-        let current_value = self.replica.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
+        let current_value = self
+            .replica
+            .cells
+            .load(epoch, &current, Fetch::Metadata)?
+            .value
+            .accepted;
         let copy = current_value
             .as_ref()
             .and_then(|current_value| version_of(current_value.content.live()?.clone()));
@@ -106,7 +111,7 @@ impl VersionReplica<'_> {
     }
 
     pub(in crate::replica) fn has_lost_head(&self, epoch: PartitionEpoch, row: &[u8]) -> bool {
-        let head = self.replica.cells.load(epoch, row, Fetch::Head);
+        let head = self.replica.cells.load(epoch, row, Fetch::Metadata);
         head.is_err_and(|error| error.is_corrupt())
     }
 }

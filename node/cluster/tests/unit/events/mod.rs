@@ -139,7 +139,7 @@ fn change(key: &str) -> Change {
         op: [2; 16],
         version: None,
         event: Event {
-            happened: EventType::Put,
+            event_type: EventType::Put,
             time_ms: 1_000,
             bucket: "photos".to_owned(),
             owner: "OWNER".to_owned(),

@@ -23,7 +23,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpListener;
 
-use trellis_cluster::folder::NodeFolder;
+use trellis_cluster::folder::NodeDirectory;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Env, boxed};
 use trellis_link::discovery::Endpoint;
@@ -53,7 +53,7 @@ pub fn was_discovered(data: &Path) -> bool {
 /// A node that is looking for its cluster.
 pub struct Discovery<'a> {
     pub env: &'a Env,
-    pub folder: &'a NodeFolder,
+    pub directory: &'a NodeDirectory,
     pub secret: ClusterSecret,
     /// The address at which the other nodes reach this one.
     pub address: String,
@@ -82,14 +82,14 @@ impl Discovery<'_> {
     /// Waits until the node has a cluster, and persists the cluster's initial layout in the data directory.
     #[boxed(?Send)]
     pub async fn run(&self, listener: TcpListener) -> Result<InitialLayout, DiscoveryError> {
-        let endpoint = Endpoint::new(&self.folder.identity, self.secret.clone());
+        let endpoint = Endpoint::new(&self.directory.identity, self.secret.clone());
         // A node with rows belongs to a cluster, even if its copy of the initial layout is missing.
-        let state = match self.join_only || self.folder.rows().exists() {
+        let state = match self.join_only || self.directory.rows().exists() {
             true => State::Joining,
             false => State::New(self.offer.clone()),
         };
         let own = Announcement {
-            id: self.folder.name(),
+            id: self.directory.name(),
             addresses: vec![self.address.clone()],
             state,
             settings: None,
@@ -190,13 +190,13 @@ impl Discovery<'_> {
     fn persist(&self, layout: &InitialLayout, members: Vec<Hint>) -> Result<(), SecretFileError> {
         // All nodes of the initial layout may have been replaced, so the node also needs the current members.
         if !members.is_empty() {
-            let file = self.folder.contacts();
+            let file = self.directory.contacts();
             let mut contacts = super::read(&file);
             contacts.introduced = members;
             let text = serde_json::to_string_pretty(&contacts).expect("contacts have only strings as keys");
             secret_file::write_public(&file, &text)?;
         }
-        let data = self.folder.folder.path();
+        let data = self.directory.directory.path();
         secret_file::write_public(&data.join(MARKER_FILE), "This node was set up by `trellis discover`.\n")?;
         stored_layout::save(data, layout)
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::stat;
 
-use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, has_run};
+use trellis_cluster::folder::{NodeDirectory, NodeDirectoryError, check_may_generate_secret, has_run};
 use trellis_env::Env;
 use trellis_env::advice::advice;
 use trellis_env::ownership::{create_dirs, inherit_owner};
@@ -79,16 +79,16 @@ pub enum SetupError {
     )]
     Foreign(PathBuf),
     /// A directory cannot be created.
-    #[error("cannot create {folder}: {source}{}", advice(source))]
-    Folder {
+    #[error("cannot create {directory}: {source}{}", advice(source))]
+    Directory {
         /// The directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The operating system's error.
         source: std::io::Error,
     },
     /// The data directory cannot be used.
     #[error(transparent)]
-    Data(#[from] FolderError),
+    Data(#[from] NodeDirectoryError),
     /// The cluster secret cannot be generated.
     #[error(transparent)]
     Secret(#[from] GenerateError),
@@ -220,8 +220,8 @@ impl OtherListeners {
 fn create_parent_directory(config: &Path) -> Result<(), SetupError> {
     let dir = config.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = dir.unwrap_or(Path::new("."));
-    create_dirs(dir).map_err(|source| SetupError::Folder {
-        folder: dir.to_owned(),
+    create_dirs(dir).map_err(|source| SetupError::Directory {
+        directory: dir.to_owned(),
         source,
     })
 }
@@ -314,6 +314,6 @@ pub fn create_node(
 }
 
 /// Opens the node in the data directory, or creates one if there is none.
-pub fn open_or_create_node(env: &Env, installation: &Installation) -> Result<NodeFolder, SetupError> {
-    Ok(NodeFolder::open_or_create(&installation.data, env)?)
+pub fn open_or_create_node(env: &Env, installation: &Installation) -> Result<NodeDirectory, SetupError> {
+    Ok(NodeDirectory::open_or_create(&installation.data, env)?)
 }

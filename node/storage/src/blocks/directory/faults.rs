@@ -126,7 +126,7 @@ impl BlockDir {
 
     pub(super) fn full_error(&self) -> BlocksError {
         BlocksError::Full {
-            folder: self.dir.clone(),
+            directory: self.dir.clone(),
             min_free_bytes: self.min_free_bytes,
         }
     }

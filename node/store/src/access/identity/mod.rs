@@ -157,7 +157,7 @@ impl ClusterStore {
             self.require_added(POLICIES, &current.unwrap_or_default().policies, &group.policies)
                 .await?;
             let json = serde_json::to_vec(&group).expect("all of its keys are strings");
-            let (expected_op, text) = (stored.map(|entry| entry.made_by), Some(Blob::from(&json[..])));
+            let (expected_op, text) = (stored.map(|entry| entry.written_by), Some(Blob::from(&json[..])));
             let result = entries::swap(&self.coordinator, GROUPS, name, expected_op, text).await;
             self.access_keys.evict_policies();
             if result? {
@@ -187,7 +187,7 @@ impl ClusterStore {
         for _ in 0..ATTEMPTS_MAX {
             let expected_op = entries::get(&self.coordinator, kind, name)
                 .await?
-                .map(|entry| entry.made_by);
+                .map(|entry| entry.written_by);
             let result = entries::swap(&self.coordinator, kind, name, expected_op, text.clone()).await;
             // The caches are cleared even after a failure, because the change may have taken effect.
             self.access_keys.evict_policies();

@@ -186,7 +186,7 @@ impl AccessKeys {
     }
 
     pub(crate) async fn key_row(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
-        let found = read_control(&self.coordinator, Address::access_key(id), Fetch::Head).await?;
+        let found = read_control(&self.coordinator, Address::access_key(id), Fetch::Metadata).await?;
         Ok(found.live().and_then(KeyRow::read))
     }
 

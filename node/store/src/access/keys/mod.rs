@@ -336,7 +336,7 @@ impl AccessKeys {
             self.retire_secret(&previous).await?;
         }
         let swap = Swap {
-            guard: Guard::MadeBy(op),
+            guard: Guard::WrittenBy(op),
             content: Content::Value(row.clone().write()),
         };
         let swap_result = self
@@ -373,7 +373,7 @@ impl AccessKeys {
             self.retire_secret(row).await?;
         }
         let swap = Swap {
-            guard: Guard::MadeBy(op),
+            guard: Guard::WrittenBy(op),
             content: Content::Tombstone,
         };
         let swap_result = self
@@ -404,7 +404,7 @@ fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -
         ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) | ClusterError::Overloaded => {
             unknown_outcome(write_failed(error))
         }
-        ClusterError::Unreached | ClusterError::Corrupt | ClusterError::Gated | ClusterError::Clock => {
+        ClusterError::NoQuorum | ClusterError::Corrupt | ClusterError::Gated | ClusterError::Clock => {
             write_failed(error).into()
         }
     }

@@ -328,13 +328,13 @@ pub(crate) fn block_failed(failure: impl Into<BlockFailure>) -> StoreError {
         return StoreError::SlowDown;
     }
     let BlockFailure { error, cause } = failure;
-    if let (BlockError::Unreached, Some(cause)) = (error, cause) {
+    if let (BlockError::NoQuorum, Some(cause)) = (error, cause) {
         return StoreError::Unavailable(format!("too few replicas of a block are usable: {cause}"));
     }
     match error {
         BlockError::Full => StoreError::StorageFull,
         BlockError::Busy => StoreError::SlowDown,
-        BlockError::Unreached | BlockError::NeedData => StoreError::Unavailable(error.to_string()),
+        BlockError::NoQuorum | BlockError::NeedData => StoreError::Unavailable(error.to_string()),
         BlockError::Missing => StoreError::Internal(error.to_string()),
     }
 }

@@ -15,7 +15,7 @@ use super::share::{StoredRange, ingest_or_share};
 /// soon as its last byte has arrived.
 ///
 /// The results of such steps delay other writers or expire, so they must not wait for a slow client or a long transfer.
-pub(crate) async fn store_beside<T, F: Future<Output = Result<T, StoreError>>>(
+pub(crate) async fn store_internal<T, F: Future<Output = Result<T, StoreError>>>(
     coordinator: &Arc<Coordinator>,
     owner: &BlockOwner,
     (incoming, source): (Incoming, Option<StoredRange>),

@@ -90,7 +90,7 @@ async fn share_segment(
         match coordinator.refer_block(owner.reference(block.name), block.length).await {
             Ok(stored) => return Ok(stored.block()),
             Err(BlockError::NeedData | BlockError::Missing) => {}
-            Err(error @ (BlockError::Unreached | BlockError::Full | BlockError::Busy)) => {
+            Err(error @ (BlockError::NoQuorum | BlockError::Full | BlockError::Busy)) => {
                 return Err(block_failed(error));
             }
         }

@@ -79,16 +79,16 @@ impl<'a> UploadTimeout<'a> {
     /// the cluster was slow only for a while.
     pub(crate) fn report(self) -> StoreError {
         let limits = &self.coordinator.limits;
-        let advice = match self.coordinator.upload_timeout_s(self.size) < limits.upload_valid_s {
+        let advice = match self.coordinator.upload_timeout_s(self.size) < limits.upload_timeout_max_s {
             true => format!(
                 "its timeout is limits.upload_timeout_min_s ({}) plus its transfer time at \
                  limits.upload_min_rate_kib_s ({}). Run fewer uploads at once, or lower that rate on the node",
-                limits.upload_least_s, limits.upload_slowest_kib_s
+                limits.upload_timeout_min_s, limits.upload_min_rate_kib_s
             ),
             false => format!(
                 "its timeout is limits.upload_timeout_max_s ({}). Upload it in smaller parts, or raise that limit on \
                  all nodes",
-                limits.upload_valid_s
+                limits.upload_timeout_max_s
             ),
         };
         tracing::warn!(bytes = self.size, "an upload was too slow and has failed: {advice}");

@@ -183,7 +183,7 @@ impl Committer {
             }
             CommitMode::Replace { current, hold } => {
                 let swap_result = self
-                    .swap(&row_write(content), Guard::MadeBy(current), permit.until_us, hold)
+                    .swap(&row_write(content), Guard::WrittenBy(current), permit.until_us, hold)
                     .await;
                 swap_result.map_err(write_failed)
             }

@@ -183,7 +183,7 @@ impl Committer {
                 }
                 // An earlier attempt may have left a version on a minority.
                 Err(_) if attempt > 0 => return Err(StoreError::OutcomeUnknown),
-                Err(ClusterError::Unreached) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
+                Err(ClusterError::NoQuorum) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
                     return Err(StoreError::NoSuchVersion);
                 }
                 Err(error) => return Err(write_failed(error)),
@@ -204,7 +204,7 @@ impl Committer {
     ) -> Result<VersionedBucket, StoreError> {
         let null_version = self
             .versions
-            .find(bucket, key, Some(VersionId::Null), Fetch::Head)
+            .find(bucket, key, Some(VersionId::Null), Fetch::Metadata)
             .await?;
         if null_version.is_none_or(|version| version.lock == Lock::default()) {
             return Ok(suspended);

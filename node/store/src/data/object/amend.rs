@@ -85,7 +85,7 @@ impl Objects {
         if !has_object_lock {
             return Err(no_object_lock());
         }
-        let located = self.locate(object_ref, Fetch::Head).await?;
+        let located = self.locate(object_ref, Fetch::Metadata).await?;
         let (id, lock) = located.version.ok_or_else(unexpected)?;
         if id == VersionId::Null && lock == Lock::default() {
             self.prepare_null_lock(object_ref).await?;

@@ -146,7 +146,7 @@ impl Objects {
     ) -> Result<(), StoreError> {
         // If the sole replica has lost the content, the annotation stays corrupt, but can still be listed.
         let fetch = match self.coordinator.is_lost_here(target) {
-            true => Fetch::Head,
+            true => Fetch::Metadata,
             false => Fetch::Full,
         };
         let Some(row) = self.annotation_row(target, fetch).await?.filter(|row| row.op == op) else {
@@ -232,7 +232,7 @@ impl Objects {
                 Err(ChangeError::Cluster(error)) => return Err(write_failed(error)),
                 Err(ChangeError::Store(error)) => return Err(error),
             }
-            current_row = self.annotation_row(&target, Fetch::Head).await?;
+            current_row = self.annotation_row(&target, Fetch::Metadata).await?;
         }
     }
 
@@ -287,7 +287,7 @@ impl Objects {
 
     /// Reads the version again. If it has been deleted or replaced, nothing protects its annotations.
     async fn reread_protection(&self, change: &AnnotationChange<'_>) -> Result<Protection, StoreError> {
-        match self.locate(change.version, Fetch::Head).await {
+        match self.locate(change.version, Fetch::Metadata).await {
             Ok(located) if located.object.version == change.object => Ok(located.protection()),
             Ok(_) | Err(StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }) => Ok(Protection::default()),
             Err(error) => Err(error),

@@ -83,7 +83,7 @@ impl Objects {
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
         self.coordinator.record_client_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Head).await?);
+        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Metadata).await?);
         let (object, version) = (&located.object, located.version);
         put.object.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(object_ref, &located, &put.name, stored_bypass(bypass));
@@ -165,7 +165,7 @@ impl Objects {
         };
         let content = Content::Value(Row::Annotation(AnnotationRow { needed_by, text }));
         let current_row = match parent.change {
-            Some(_) => self.annotation_row(&target, Fetch::Head).await?,
+            Some(_) => self.annotation_row(&target, Fetch::Metadata).await?,
             None => None,
         };
         let permit = self
@@ -202,7 +202,7 @@ impl Objects {
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
         self.coordinator.record_client_operation();
-        let located = self.locate(object_ref, Fetch::Head).await?;
+        let located = self.locate(object_ref, Fetch::Metadata).await?;
         let rows = AnnotationRows::of(object_ref, &located);
         let text = self.sealed_text(&rows, name, Fetch::Full).await?;
         let reader = self.open_text(rows, name, text.ok_or(StoreError::NoSuchAnnotation)?);
@@ -222,7 +222,7 @@ impl Objects {
         object_ref: ObjectRef<'a>,
         scan: &AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        let rows = &AnnotationRows::of(object_ref, &self.locate(object_ref, Fetch::Head).await?);
+        let rows = &AnnotationRows::of(object_ref, &self.locate(object_ref, Fetch::Metadata).await?);
         let (page_rows, has_more) = self.annotation_rows(&rows.prefix, scan).await?;
         let resume = page_rows.last().filter(|_| has_more).map(|(name, _)| name.to_string());
         let descriptions = page_rows
@@ -246,7 +246,7 @@ impl Objects {
         row: Accepted<Row>,
     ) -> Result<Option<Annotation>, StoreError> {
         let text = match rows.protection.needs_seal::<NodeRules>(row.op) {
-            true => self.sealed_text(rows, &name, Fetch::Head).await?,
+            true => self.sealed_text(rows, &name, Fetch::Metadata).await?,
             false => text_in(&row).cloned(),
         };
         let Some(text) = text else { return Ok(None) };
@@ -309,11 +309,11 @@ impl Objects {
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         self.coordinator.record_client_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Head).await?);
+        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Metadata).await?);
         let object = &located.object;
         condition.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(object_ref, &located, name, stored_bypass(bypass));
-        let current_row = self.annotation_row(&change.rows.target(name), Fetch::Head).await?;
+        let current_row = self.annotation_row(&change.rows.target(name), Fetch::Metadata).await?;
         if current_row.as_ref().and_then(text_in).is_none() {
             return Ok(());
         }

@@ -28,7 +28,7 @@ pub fn to_headers(metadata: &Metadata) -> Headers {
         .user
         .iter()
         .map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.clone()));
-    let other = metadata.beside.iter();
+    let other = metadata.internal.iter();
     let other = other.map(|(name, value)| (name.clone(), value.clone()));
     standard.chain(user).chain(other).collect()
 }
@@ -45,7 +45,7 @@ pub fn to_metadata(headers: &Headers) -> Metadata {
         {
             *get_mut(&mut metadata) = Some(value.clone());
         } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL_HEADERS.contains(&name.as_str()) {
-            metadata.beside.insert(name.clone(), value.clone());
+            metadata.internal.insert(name.clone(), value.clone());
         }
     }
     metadata

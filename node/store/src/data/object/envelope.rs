@@ -196,7 +196,7 @@ impl Envelopes {
         let mut info = attributes::info(object, parts.iter().map(part).collect());
         if is_authenticated(&object.headers) {
             info.etag = self.etags.decrypt(&object.etag);
-            info.metadata.beside.remove(ENVELOPE);
+            info.metadata.internal.remove(ENVELOPE);
         }
         info
     }

@@ -85,7 +85,7 @@ impl Objects {
     ) -> Result<FoundVersion, StoreError> {
         let clock = &self.coordinator.env.clock;
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let mut original = self.locate(object_ref, Fetch::Head).await?;
+        let mut original = self.locate(object_ref, Fetch::Metadata).await?;
         let (id, _) = original.version.ok_or_else(unexpected)?;
         let amendment = ObjectChange {
             headers: change.clone(),
@@ -109,7 +109,7 @@ impl Objects {
                 id: Some(id),
                 ..object_ref
             };
-            match self.locate(by_id, Fetch::Head).await {
+            match self.locate(by_id, Fetch::Metadata).await {
                 Ok(current) if !is_superseded(&original.object, &current.object, change) => original = current,
                 Ok(_) | Err(StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }) => {
                     original.object = amendment.amend(&original.object).ok_or_else(unexpected)?;

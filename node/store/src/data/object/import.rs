@@ -74,7 +74,7 @@ async fn newest_object_ms<'a>(
     if versions.buckets.versioning(bucket).await?.is_none() {
         return Ok(None);
     }
-    let Some(current) = versions.find(bucket, key, None, Fetch::Head).await? else {
+    let Some(current) = versions.find(bucket, key, None, Fetch::Metadata).await? else {
         return Ok(None);
     };
     if let Some(object) = current.body.object() {

@@ -165,7 +165,7 @@ impl Objects {
     /// The metadata of a version.
     #[boxed]
     pub async fn head<'a>(&'a self, object_ref: ObjectRef<'a>) -> Result<ObjectInfo, StoreError> {
-        self.describe(self.locate(object_ref, Fetch::Head).await?).await
+        self.describe(self.locate(object_ref, Fetch::Metadata).await?).await
     }
 
     async fn describe(&self, FoundVersion { object, version, .. }: FoundVersion) -> Result<ObjectInfo, StoreError> {
@@ -180,7 +180,7 @@ impl Objects {
         object_ref: ObjectRef<'a>,
         customer: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        let found_version = self.locate(object_ref, Fetch::Head).await?;
+        let found_version = self.locate(object_ref, Fetch::Metadata).await?;
         self.describe_with_key(object_ref, found_version, customer).await
     }
 

@@ -126,7 +126,7 @@ impl Objects {
         customer: Option<&'a CustomerKey>,
         guarantee: Guarantee,
     ) -> Observed<ObjectInfo> {
-        let observed = self.observe(object_ref, Fetch::Head, guarantee).await;
+        let observed = self.observe(object_ref, Fetch::Metadata, guarantee).await;
         let info = async { self.describe_with_key(object_ref, observed.result?, customer).await };
         Observed {
             result: info.await,

@@ -24,7 +24,7 @@ use crate::common::ids::conditional_op;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for, require_writable};
 use crate::data::body::ingest::{BlockOwner, StoredBody};
-use crate::data::body::overlap::store_beside;
+use crate::data::body::overlap::store_internal;
 use crate::data::body::share::StoredRange;
 use crate::data::body::timeout::UploadTimeout;
 use crate::data::commit::{Commit, CommitMode, CommitResult, VersionMode};
@@ -148,7 +148,7 @@ impl Objects {
         let prepare = |size| self.prepare(bucket, key, owner, size, put.condition.is_none());
         let timeout = UploadTimeout::new(&self.coordinator, owner, body.declared_size());
         let (StoredBody { body, digests }, prepared) =
-            store_beside(&self.coordinator, owner, (body, source), prepare).await?;
+            store_internal(&self.coordinator, owner, (body, source), prepare).await?;
         if timeout.has_expired() {
             // An inline object in an unversioned bucket is written without a deadline.
             let is_unversioned = owner.row == BucketIndex::of(bucket).object(key).address;
@@ -239,7 +239,7 @@ impl Objects {
         key: &ObjectKey,
         condition: &WriteCondition,
     ) -> Result<(), StoreError> {
-        let current = match self.locate(ObjectRef::current(bucket, key), Fetch::Head).await {
+        let current = match self.locate(ObjectRef::current(bucket, key), Fetch::Metadata).await {
             Ok(current) => current.object,
             Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => return Ok(condition.holds(None)?),
             Err(_) => return Ok(()),
@@ -250,7 +250,7 @@ impl Objects {
         // The current version may be from an earlier attempt, whose response the client did not receive.
         let op = conditional_op(&self.coordinator, origin, bucket, key, condition, &current.etag);
         let row = Target::of(BucketIndex::of(bucket).versioned(key).row(version::RowId::Current));
-        match self.coordinator.read_row(&row, Fetch::Head).await {
+        match self.coordinator.read_row(&row, Fetch::Metadata).await {
             Ok(found) if found.accepted.as_ref().is_none_or(|accepted| accepted.op != op) => Err(unmet.into()),
             Ok(_) | Err(_) => Ok(()),
         }

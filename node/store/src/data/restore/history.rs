@@ -101,7 +101,10 @@ async fn existed_at(
         // A delete marker is listed as older than the version above it, which may be an imported one.
         return Ok(version.modified == time);
     }
-    let found = store.objects.versions.find(bucket, &version.key, Some(id), Fetch::Head);
+    let found = store
+        .objects
+        .versions
+        .find(bucket, &version.key, Some(id), Fetch::Metadata);
     let found = found.await?;
     let object = found.as_ref().and_then(|found| found.body.object());
     Ok(object.is_none_or(|object| written_ms(object) <= time.ms()))

@@ -297,7 +297,7 @@ impl Restore<'_> {
         let head = HeadObject::new(version).with_checksums(None);
         let mut info = self.store.head_object(head).await.result?;
         info.modified = Timestamp::from_ms(0);
-        info.metadata.beside.remove(VERSION_ID);
+        info.metadata.internal.remove(VERSION_ID);
         Lock::take_from(&mut info.metadata);
 
         let (mut annotations, mut after) = (Vec::new(), None);

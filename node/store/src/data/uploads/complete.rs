@@ -106,7 +106,7 @@ impl From<ClusterError> for ClaimError {
     fn from(error: ClusterError) -> Self {
         match error {
             ClusterError::Gated => ClaimError::Gated,
-            ClusterError::Unreached
+            ClusterError::NoQuorum
             | ClusterError::Corrupt
             | ClusterError::Unknown
             | ClusterError::Full
@@ -324,7 +324,7 @@ impl Uploads {
         };
         let numbers = (0_u32..).take(pages.page_bytes.len());
         let targets = numbers.map(|number| Target::of(Address::manifest(pages.manifest, number)));
-        let reads = targets.map(|target| async move { self.coordinator.read_row(&target, Fetch::Head).await });
+        let reads = targets.map(|target| async move { self.coordinator.read_row(&target, Fetch::Metadata).await });
         let found = try_join_all(reads).await.map_err(read_failed)?;
         Ok(found.iter().all(|page| page.live().is_some()))
     }

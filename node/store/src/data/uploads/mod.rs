@@ -70,7 +70,7 @@ impl StoredUpload {
             ..self.row.clone()
         };
         Swap {
-            guard: Guard::MadeBy(self.op),
+            guard: Guard::WrittenBy(self.op),
             content: Content::Value(upload_row(row)),
         }
     }
@@ -132,7 +132,7 @@ impl Uploads {
         id: RowUploadId,
     ) -> Result<StoredUpload, StoreError> {
         let target = BucketIndex::of(bucket).upload(key, id);
-        let found = match self.coordinator.read_row(&target, Fetch::Head).await {
+        let found = match self.coordinator.read_row(&target, Fetch::Metadata).await {
             Ok(found) => found,
             Err(ClusterError::Gated) => return Err(self.buckets.closed_gate_error(bucket).await),
             Err(error) => return Err(read_failed(error)),
@@ -262,7 +262,7 @@ impl Uploads {
                 None => match self.coordinator.inquire(&row, version, until).await {
                     Finding::Dead(_) => FenceOutcome::Void,
                     Finding::Alive(_) => FenceOutcome::Written,
-                    Finding::Unreached => return Err(StoreError::SlowDown),
+                    Finding::NoQuorum => return Err(StoreError::SlowDown),
                 },
             };
             if outcome == FenceOutcome::Written {

@@ -26,7 +26,7 @@ use crate::common::ids::parse_upload_id;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for};
 use crate::data::body::ingest::{BlockOwner, StoredBody};
-use crate::data::body::overlap::store_beside;
+use crate::data::body::overlap::store_internal;
 use crate::data::body::parts::{newest_part, parts_between};
 use crate::data::body::share::StoredRange;
 use crate::data::body::timeout::UploadTimeout;
@@ -80,7 +80,7 @@ impl Uploads {
         let source = source.filter(|_| !is_encrypted(&upload.row.headers));
         // The part that this one replaces may not be known yet, so a rejection is not final.
         let reserve = |size| async move { Ok(self.quotas.reserve_part(bucket, part, size, 0).await.ok()) };
-        let store_body = store_beside(&self.coordinator, &owner, (body, source), reserve);
+        let store_body = store_internal(&self.coordinator, &owner, (body, source), reserve);
         let confirm = async {
             match predecessors {
                 Some(predecessors) => self.renew(&upload).await.map(|()| predecessors),

@@ -49,7 +49,10 @@ impl Uploads {
         // A later request reports success for any attempt that it finds stored, even a rejected one. Reading the
         // current version advances this node's logical clock, so that no attempt is older than a version that was
         // acknowledged before this request.
-        let read_current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
+        let read_current = self
+            .committer
+            .versions
+            .run(bucket, key, KeyCommand::Get(Fetch::Metadata));
         let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), read_current).await?;
         let log = match earlier {
             EarlierAttempts::Stored(id) => {

@@ -78,7 +78,7 @@ pub(crate) fn describe_version(metadata: &mut Metadata, id: VersionId, lock: Loc
 pub(crate) fn take_lock(headers: &mut Headers) -> Lock {
     let names = [MODE, RETAIN_UNTIL, LEGAL_HOLD].into_iter();
     let lock = s3::Lock::from_metadata(&Metadata {
-        beside: names.filter_map(|name| headers.remove_entry(name)).collect(),
+        internal: names.filter_map(|name| headers.remove_entry(name)).collect(),
         ..Metadata::default()
     });
     Lock {

@@ -122,7 +122,7 @@ impl Versions {
                     if previous == key.as_str() && is_delete_marker(first) =>
                 {
                     // The newer version is on the previous page.
-                    let newer = self.find(bucket, &key, Some(stored_id(id)?), Fetch::Head).await;
+                    let newer = self.find(bucket, &key, Some(stored_id(id)?), Fetch::Metadata).await;
                     newer
                         .ok()
                         .flatten()
@@ -154,7 +154,7 @@ impl Versions {
         let below = match (id.stamp(), ObjectKey::parse(key.clone())) {
             _ if !key.starts_with(&scan.prefix) => None,
             (Some(stamp), _) => Some(stamp),
-            (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await {
+            (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Metadata).await {
                 Ok(Some(null_version)) => Some(null_version.stamp),
                 Err(error) if error != read_failed(ClusterError::Corrupt) => return Err(error),
                 // A listing returns `null` as its version ID marker only for the oldest version of a key.

@@ -207,7 +207,7 @@ impl Versions {
         if may_discard::<NodeRules>(requester, state.has_object_lock) {
             return Ok(self.coordinator.discard_version(&target, id).await);
         }
-        match self.coordinator.local_row(&target.key.version(id), Fetch::Head) {
+        match self.coordinator.local_row(&target.key.version(id), Fetch::Metadata) {
             Err(error) if error.is_corrupt() => Err(StoreError::Unavailable(
                 "the metadata of this version, including its lock, is corrupt; an operator can remove the version with \
                  `trellis repair discard`"

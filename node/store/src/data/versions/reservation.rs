@@ -25,7 +25,7 @@ impl Versions {
     #[boxed]
     pub(crate) async fn reserve(&self, bucket: &BucketInfo, key: &ObjectKey) -> Option<VersionId> {
         // The read also advances this node's logical clock beyond the stamp of the current version.
-        let current = self.find(bucket, key, None, Fetch::Head).await.ok()?;
+        let current = self.find(bucket, key, None, Fetch::Metadata).await.ok()?;
         let row = BucketIndex::of(bucket).versioned(key).row(RowId::Current);
         let has_future_ballot = self.coordinator.deadline_extension_us(&row).await > 0;
         let stamp = self.coordinator.stamp(Stamp::ZERO);

@@ -128,7 +128,7 @@ impl Healer {
         let policy = serde_json::from_slice(&entry.text).map_err(|error| {
             StoreError::Unavailable(format!("this version cannot parse the healing settings ({error})"))
         })?;
-        Ok((policy, Some(entry.made_by)))
+        Ok((policy, Some(entry.written_by)))
     }
 
     /// Updates the cached settings, and returns whether they come from a quorum. A node that has never reached one uses

@@ -213,7 +213,7 @@ impl LifecycleWorker {
         key: &ObjectKey,
     ) -> Result<u64, StoreError> {
         let target = BucketIndex::of(bucket).object(key);
-        let mut fetch = Fetch::Head;
+        let mut fetch = Fetch::Metadata;
         let (content, cause, current) = loop {
             let found = self.coordinator.read_row(&target, fetch).await.map_err(read_failed)?;
             if !self.buckets.check_unversioned_read(bucket, found.gate).await? {
@@ -232,7 +232,7 @@ impl LifecycleWorker {
                     break (Content::Tombstone, ChangeCause::Expire, accepted.op);
                 }
                 // A transition rewrites the whole row, so read it again with its inline body.
-                Some((Action::Transition(_), _)) if fetch == Fetch::Head => fetch = Fetch::Full,
+                Some((Action::Transition(_), _)) if fetch == Fetch::Metadata => fetch = Fetch::Full,
                 Some((Action::Transition(class), object)) => {
                     object.headers.insert(STORAGE_CLASS.to_owned(), class.to_owned());
                     break (accepted.content, ChangeCause::Transition, accepted.op);

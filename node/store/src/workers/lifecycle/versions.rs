@@ -53,7 +53,9 @@ impl LifecycleWorker {
                     scan.on_current(versions.pin(bucket, key, id).await?.as_ref());
                     versions.reconcile_later(bucket, key).await;
                 }
-                Step::Read(id) => scan.on_current(versions.find(bucket, key, Some(id), Fetch::Head).await?.as_ref()),
+                Step::Read(id) => {
+                    scan.on_current(versions.find(bucket, key, Some(id), Fetch::Metadata).await?.as_ref())
+                }
                 Step::Apply(change) => {
                     // The caller has counted the first change against the rate limit.
                     if !std::mem::take(&mut is_first_change) {

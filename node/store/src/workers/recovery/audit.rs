@@ -101,11 +101,11 @@ impl Reconciler {
         loop {
             let local_partitions = coordinator.replica.partitions_of_rows();
             all_findings.retain(|partition, findings| !findings.is_empty() && local_partitions.contains(partition));
-            let mut interval_ms = coordinator.limits.collect_pause_ms;
+            let mut interval_ms = coordinator.limits.gc_interval_ms;
             if all_findings.values().any(|findings| findings.is_incomplete) {
                 repairs.recovery.failed(&ClusterError::Corrupt);
                 // Most corrupt rows are repaired within seconds.
-                interval_ms = coordinator.limits.sync_pause_ms.max(1);
+                interval_ms = coordinator.limits.sync_retry_delay_ms.max(1);
             } else {
                 repairs.recovery.end();
             }
@@ -298,7 +298,7 @@ impl Reconciler {
 
     async fn live_row(&self, address: Address) -> Result<Option<Row>, ClusterError> {
         self.throttle(1).await;
-        let found = self.coordinator.read_row(&Target::of(address), Fetch::Head).await;
+        let found = self.coordinator.read_row(&Target::of(address), Fetch::Metadata).await;
         Ok(found?.into_live())
     }
 }

@@ -64,7 +64,7 @@ impl Reconciler {
         let mut runner = Runner::new(coordinator);
         loop {
             runner
-                .after(Duration::from_millis(coordinator.limits.collect_pause_ms.max(1)))
+                .after(Duration::from_millis(coordinator.limits.gc_interval_ms.max(1)))
                 .await;
             poll_audits(coordinator).await;
             if runner.try_attempt() {
@@ -125,7 +125,7 @@ impl Reconciler {
     /// Repeats an attempt until it succeeds. The status shows the last error.
     async fn retry<T, F: Future<Output = Result<T, String>>>(&self, attempt: impl Fn() -> F) -> T {
         let mut runner = Runner::new(&self.coordinator);
-        let delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms.max(1));
+        let delay = Duration::from_millis(self.coordinator.limits.sync_retry_delay_ms.max(1));
         loop {
             match attempt().await {
                 Ok(result) => return result,

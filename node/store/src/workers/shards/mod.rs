@@ -187,7 +187,7 @@ impl Sharding {
 
     fn layout(&self) -> Result<Layout, ShardError> {
         let newest = self.coordinator.layouts().now().newest_layout().cloned();
-        Ok(newest.ok_or(ClusterError::Unreached)?)
+        Ok(newest.ok_or(ClusterError::NoQuorum)?)
     }
 }
 

@@ -61,7 +61,7 @@ impl Sharding {
         let change = self.run_stage(map, moving).await;
         if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) {
             // An operator has forced a layout meanwhile, which may have lost the copied rows.
-            return Err(ClusterError::Unreached.into());
+            return Err(ClusterError::NoQuorum.into());
         }
         if change == Err(ClusterError::Gated) {
             // A bucket deletion has blocked writes to the shards. If it was abandoned, this unblocks them.
@@ -122,14 +122,14 @@ impl Sharding {
     }
 
     async fn await_removal(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
-        let interval = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        let interval = Duration::from_millis(self.coordinator.limits.sync_retry_delay_ms);
         for _ in 0..REMOVAL_CHECKS {
             if client.is_clean(moving.source).await? && client.is_clean(moving.destination).await? {
                 return Ok(());
             }
             self.coordinator.env.clock.sleep(interval).await;
         }
-        Err(ClusterError::Unreached)
+        Err(ClusterError::NoQuorum)
     }
 
     /// The usage of the moving range, and that of the rest of the source shard. Recording both keeps the range from

@@ -46,7 +46,7 @@ impl Cluster {
 
     async fn set_limits(&self, node: usize, limits: &BandwidthLimits) {
         let (store, (kind, name)) = (&self.nodes[node].store, LIMITS_ENTRY);
-        let expected_op = store.entry(kind, name).await.unwrap().map(|entry| entry.made_by);
+        let expected_op = store.entry(kind, name).await.unwrap().map(|entry| entry.written_by);
         let text = Blob::from(&serde_json::to_vec(limits).unwrap()[..]);
         assert!(store.change_entry(kind, name, expected_op, Some(text)).await.unwrap());
     }

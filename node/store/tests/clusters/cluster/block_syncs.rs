@@ -91,8 +91,8 @@ fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_rep
     for is_replaced in [false, true] {
         Simulation::run(4, move |simulation| async move {
             let limits = Limits {
-                upload_least_s: 30,
-                collect_pause_ms: 10_000,
+                upload_timeout_min_s: 30,
+                gc_interval_ms: 10_000,
                 ..Limits::default()
             };
             let cluster = Cluster::start_with_limits(&simulation, 5, 3, limits).await;

@@ -85,11 +85,11 @@ fn recent_rows_are_repaired_without_a_round_trip_for_each_page() {
             simulation.sleep(Duration::from_secs(60)).await;
             put_all(&cluster, "last", 1).await;
             simulation.sleep(Duration::from_secs(30)).await;
-            let returning = cluster.peer_id(RETURNING);
+            let reclaimable = cluster.peer_id(RETURNING);
             for peer in (0..RETURNING).map(|node| cluster.peer_id(node)) {
-                cluster.world.network.cut(peer, returning);
-                cluster.world.network.cut(returning, peer);
-                cluster.world.network.set_distance(peer, returning, ROUND_TRIP / 2);
+                cluster.world.network.cut(peer, reclaimable);
+                cluster.world.network.cut(reclaimable, peer);
+                cluster.world.network.set_distance(peer, reclaimable, ROUND_TRIP / 2);
             }
             put_all(&cluster, "missed", MISSED).await;
             simulation.sleep(Duration::from_secs(30)).await;

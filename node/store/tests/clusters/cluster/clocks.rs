@@ -48,12 +48,12 @@ fn large(seed: u8) -> Bytes {
 /// Nodes with up to three replicas, which run all workers that delete.
 async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
     let limits = Limits {
-        upload_valid_s: 20,
-        upload_least_s: 10,
+        upload_timeout_max_s: 20,
+        upload_timeout_min_s: 10,
         completion_valid_ms: 5_000,
         clock_skew_max_ms: 1_000,
-        collect_pause_ms: 2_000,
-        collect_grace_ms: 5_000,
+        gc_interval_ms: 2_000,
+        gc_grace_ms: 5_000,
         ..Limits::default()
     };
     let cluster = Cluster::start_with_replicas(simulation, nodes, nodes.into(), nodes.min(3), limits).await;

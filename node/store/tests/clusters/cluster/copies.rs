@@ -33,9 +33,9 @@ impl Cluster {
         let limits = Limits {
             block_bytes: BLOCK_BYTES,
             part_min_bytes: 1,
-            upload_valid_s: 10,
-            collect_pause_ms: 1_000,
-            collect_grace_ms: 1_000,
+            upload_timeout_max_s: 10,
+            gc_interval_ms: 1_000,
+            gc_grace_ms: 1_000,
             ..Limits::default()
         };
         Cluster::start_with_limits(simulation, 3, 3, limits).await

@@ -53,9 +53,9 @@ impl Cluster {
     async fn with_short_deadlines(simulation: &Simulation, nodes: u8) -> Self {
         let limits = Limits {
             tombstone_age_s: 20,
-            upload_valid_s: 2,
+            upload_timeout_max_s: 2,
             clock_skew_max_ms: 1_000,
-            collect_grace_ms: 1_000,
+            gc_grace_ms: 1_000,
             ..Limits::default()
         };
         Cluster::start_with_limits(simulation, nodes, nodes.into(), limits).await

@@ -270,11 +270,16 @@ fn corrupt_row_of_a_deleted_bucket_is_discarded() {
         let store = &cluster.nodes[0].store;
         store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
         cluster.corrupt_metadata(0, "object");
-        assert_eq!(cluster.reply(0, "object", Request::Read(Fetch::Head)).await, None);
+        assert_eq!(cluster.reply(0, "object", Request::Read(Fetch::Metadata)).await, None);
 
         cluster.restart(1, cluster.nodes[1].durable.rows.clone());
         simulation.sleep(REPAIR_TIME).await;
-        assert!(cluster.reply(0, "object", Request::Read(Fetch::Head)).await.is_some());
+        assert!(
+            cluster
+                .reply(0, "object", Request::Read(Fetch::Metadata))
+                .await
+                .is_some()
+        );
         assert!(cluster.corrupt_rows(0).is_empty());
     });
 }

@@ -44,7 +44,7 @@ impl Cluster {
 
     async fn with_dead_rows(simulation: &Simulation, table: Table, scan_max_rows: usize) -> Self {
         let limits = Limits {
-            repair_pause_ms: RARE_REPAIRS_MS,
+            repair_interval_ms: RARE_REPAIRS_MS,
             scan_max_rows,
             ..Limits::default()
         };

@@ -79,7 +79,7 @@ impl Cluster {
 fn scrub_keeps_to_its_share_estimates_its_end_and_resumes_after_a_crash() {
     Simulation::run(1, |simulation| async move {
         let limits = Limits {
-            scrub_pause_s: 300,
+            scrub_interval_s: 300,
             ..Limits::default()
         };
         let mut cluster = Cluster::with_blocks(&simulation, 1, 1, limits).await;

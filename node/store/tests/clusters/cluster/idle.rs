@@ -52,7 +52,7 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
         for node in &cluster.nodes {
             let read = node
                 .coordinator
-                .read_local(&name, Fetch::Head, (mode, mode), Replicas::Nearest);
+                .read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
             assert!(read.await.is_some());
         }
 
@@ -63,7 +63,7 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
         simulation.sleep(8 * SECOND).await;
         let read = cluster.nodes[0]
             .coordinator
-            .read_local(&name, Fetch::Head, (mode, mode), Replicas::Nearest);
+            .read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
         assert!(read.await.is_none());
     });
 }
@@ -130,9 +130,9 @@ fn idle_node_learns_within_one_interval_that_a_peer_serves_reads() {
 fn collector_checks_a_live_version_once_and_again_only_after_its_deletion() {
     Simulation::run(3, |simulation| async move {
         let limits = Limits {
-            collect_pause_ms: 20_000,
-            collect_grace_ms: 0,
-            upload_least_s: 60,
+            gc_interval_ms: 20_000,
+            gc_grace_ms: 0,
+            upload_timeout_min_s: 60,
             ..Limits::default()
         };
         // With one replica, most blocks are on another node than their row.

@@ -271,7 +271,7 @@ impl Cluster {
             members: members.clone(),
             limits: Limits {
                 inline_max_bytes: INLINE_MAX_BYTES,
-                repair_pause_ms: match limits.repair_pause_ms {
+                repair_interval_ms: match limits.repair_interval_ms {
                     RARE_REPAIRS_MS => RARE_REPAIRS_MS,
                     _ => 60_000,
                 },

@@ -57,7 +57,10 @@ impl Cluster {
     /// the caches warm.
     async fn expect_reads(&self, simulation: &Simulation, key: &AccessKey, expected: bool) {
         const STEPS: u32 = 8;
-        let (clock, period_ms) = (&self.nodes[0].coordinator.env.clock, self.world.limits.control_cache_ms);
+        let (clock, period_ms) = (
+            &self.nodes[0].coordinator.env.clock,
+            self.world.limits.metadata_cache_ttl_ms,
+        );
         let period = Duration::from_millis(period_ms);
         let deadline = clock.monotonic_with_suspend() + period;
         assert_eq!(may_read(&self.nodes[0].store, key).await, expected);
@@ -133,7 +136,11 @@ fn missing_or_unreadable_policy_denies_the_owner_and_its_children() {
         for text in [None, Some(from_later_version)] {
             store.put_policy("allow", &policy("Allow", "s3:*")).await.unwrap();
             cluster.expect_reads(&simulation, &child, true).await;
-            let written_by = store.entry("policy", "allow").await.unwrap().map(|entry| entry.made_by);
+            let written_by = store
+                .entry("policy", "allow")
+                .await
+                .unwrap()
+                .map(|entry| entry.written_by);
             assert_eq!(store.change_entry("policy", "allow", written_by, text).await, Ok(true));
             store.wait_for_cached_settings().await;
             assert!(!may_read(store, &bucket.owner).await && !may_read(store, &child).await);

@@ -77,7 +77,7 @@ fn unavailable_disk_is_reported_as_the_cause() {
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
-        for (is_offline, causes) in [(true, vec![Reason::DiskAway]), (false, vec![])] {
+        for (is_offline, causes) in [(true, vec![Reason::DiskOffline]), (false, vec![])] {
             // In a real node, the disk monitor triggers this check.
             cluster.nodes[1].durable.blocks.set_offline(is_offline);
             recheck_blocks(&cluster.nodes[1].coordinator.replica);

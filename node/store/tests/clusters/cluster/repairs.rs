@@ -77,7 +77,7 @@ impl Cluster {
 
 /// Whether a comparison has confirmed that the node has all data of its partitions.
 pub(crate) fn is_in_sync(replica_report: &ReplicaReport) -> bool {
-    replica_report.doubtful.is_empty() && replica_report.unsynced.is_empty() && replica_report.whole_until_us > 0
+    replica_report.doubtful.is_empty() && replica_report.unsynced.is_empty() && replica_report.complete_until_us > 0
 }
 
 #[test]
@@ -96,7 +96,11 @@ fn offline_node_receives_missed_writes_without_client_reads() {
             .unwrap();
         cluster.delete(1, "before").await.unwrap();
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        let offline: Vec<_> = report.lacks.iter().filter(|entry| entry.why == Reason::Away).collect();
+        let offline: Vec<_> = report
+            .lacks
+            .iter()
+            .filter(|entry| entry.why == Reason::Offline)
+            .collect();
         assert_eq!((offline.len(), offline[0].node), (1, cluster.nodes[2].member.id));
         assert_eq!((report.full_until_us, report.seconds_left()), (None, None));
         // Waits until the writes are no longer being resent.
@@ -447,7 +451,7 @@ fn leaves_are_returned_only_for_a_root_that_was_sent() {
             .call_locally(0, partition, Call::Digest(DigestScope::ALL_ROWS))
             .await;
         let (root, watermark) = (tree.root(), Stamp::ZERO);
-        assert_eq!(reply, CallReply::Digest { root, floor: watermark });
+        assert_eq!(reply, CallReply::Digest { root, watermark });
         let other = Partition((partition.0 + 1) % 16);
         assert_eq!(leaves(other, tree.root()).await, CallReply::Leaves(None));
         assert_eq!(leaves(partition, Digest([7; 8])).await, CallReply::Leaves(None));

@@ -54,11 +54,15 @@ const REVOCATIONS: [(Revocation, [bool; 3]); 9] = [
 ];
 
 fn cache_period() -> Duration {
-    Duration::from_millis(Limits::default().control_cache_ms)
+    Duration::from_millis(Limits::default().metadata_cache_ttl_ms)
 }
 
 async fn set_provider(store: &ClusterStore, id: Option<&str>) {
-    let previous = store.entry("provider", "ci").await.unwrap().map(|entry| entry.made_by);
+    let previous = store
+        .entry("provider", "ci")
+        .await
+        .unwrap()
+        .map(|entry| entry.written_by);
     let text = id.map(|id| Blob::from(json!({ "id": id }).to_string().as_bytes()));
     assert_eq!(store.change_entry("provider", "ci", previous, text).await, Ok(true));
 }

@@ -68,7 +68,7 @@ impl Cluster {
     fn purge_watermark(&self, node: usize, partition: Partition) -> Stamp {
         let replica = &self.nodes[node].coordinator.replica;
         let epoch = replica.epoch(partition).unwrap();
-        replica.cells().floor(epoch).unwrap().value.unwrap_or_default()
+        replica.cells().watermark(epoch).unwrap().value.unwrap_or_default()
     }
 
     /// Sends a request for a row to one node, under the current layouts.
@@ -108,7 +108,7 @@ impl Cluster {
         let envelope = place.envelope(Call::Local(local::Request::Read {
             key: row.key.clone(),
             gate: gate_of(&row.key),
-            fetch: Fetch::Head,
+            fetch: Fetch::Metadata,
             max_stale_ms: u64::MAX,
         }));
         let response = coordinator.replica.serve_call(envelope, Payload::Nothing).await.0;
@@ -239,7 +239,7 @@ fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
         // A routine repair would settle the newer value before the purge finds it.
         let limits = Limits {
             tombstone_age_s: AGE.as_secs(),
-            repair_pause_ms: RARE_REPAIRS_MS,
+            repair_interval_ms: RARE_REPAIRS_MS,
             ..Limits::default()
         };
         let cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
@@ -358,7 +358,7 @@ fn new_owner_serves_no_reads_before_it_has_the_purge_watermarks() {
         let read = Call::Row {
             key: row.key.clone(),
             gate: None,
-            request: Request::Read(Fetch::Head),
+            request: Request::Read(Fetch::Metadata),
         };
         let (response, _) = replica.serve_call(envelope(read.clone()), Payload::Nothing).await;
         assert_eq!(response, CallReply::Refused(Refusal::Entering));

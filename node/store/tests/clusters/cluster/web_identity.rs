@@ -284,7 +284,7 @@ fn replaced_trust_policy_applies_at_once_and_revocation_ends_existing_sessions()
     Simulation::run(6, |simulation| async move {
         let fixture = Fixture::start(&simulation, 3).await;
         let [operator, node, other] = [0, 1, 2].map(|index| &fixture.nodes[index]);
-        let cache_period = Duration::from_millis(node.store().coordinator.limits.control_cache_ms);
+        let cache_period = Duration::from_millis(node.store().coordinator.limits.metadata_cache_ttl_ms);
         let anna = start_session(node, &fixture.token(json!({}))).await.unwrap();
         let change = RoleChange {
             trust_policy: Some(trust_policy("ben")),

@@ -253,7 +253,10 @@ fn write_outlasts_the_hold_of_a_failed_reader() {
         );
         let hold = trellis_cluster::Hold::new(coordinator);
         hold.place();
-        coordinator.read_row_holding(&row, Fetch::Head, &hold).await.unwrap();
+        coordinator
+            .read_row_holding(&row, Fetch::Metadata, &hold)
+            .await
+            .unwrap();
         cluster.within(1, "another key", cluster.put("other", b"new")).await;
         let start = cluster.simulation.now();
         cluster.within(30, "the held key", cluster.put("hot", b"new")).await;

@@ -190,7 +190,7 @@ fn writes_that_overloaded_disks_reject_do_not_enlarge_markers() {
     Simulation::run(1, |simulation| async move {
         // The requests must not wait for the row of their bucket.
         let limits = Limits {
-            control_cache_ms: 600_000,
+            metadata_cache_ttl_ms: 600_000,
             ..Limits::default()
         };
         let cluster = Cluster::start_with(simulation, limits).await;
@@ -242,7 +242,7 @@ fn a_slow_disk_shortens_the_pages_of_a_listing() {
         for name in &names {
             // The small index of a simulated disk leaves such rows in the log.
             let (key, mut put, body) = (key(name), tagged("moon"), Body::from_bytes(vec![1]));
-            put.metadata.beside.extend([("padding".to_owned(), "x".repeat(600))]);
+            put.metadata.internal.extend([("padding".to_owned(), "x".repeat(600))]);
             let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &key, put, body);
             request.await.unwrap();
         }

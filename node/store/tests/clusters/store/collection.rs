@@ -39,13 +39,13 @@ pub(crate) fn limits() -> Limits {
         inline_max_bytes: 1 << 10,
         block_bytes: BLOCK_BYTES,
         part_min_bytes: 1,
-        upload_valid_s: 30,
-        upload_least_s: 10,
+        upload_timeout_max_s: 30,
+        upload_timeout_min_s: 10,
         clock_skew_max_ms: 1_000,
         completion_valid_ms: 5_000,
-        collect_pause_ms: 1_000,
-        collect_grace_ms: 5_000,
-        collect_steps_per_s: 20,
+        gc_interval_ms: 1_000,
+        gc_grace_ms: 5_000,
+        gc_steps_per_s: 20,
         ..Limits::default()
     }
 }
@@ -188,7 +188,7 @@ impl Cluster {
     /// Reads a row from a quorum; `None` if it is missing or deleted.
     async fn live_row(&self, address: Address) -> Option<Row> {
         let target = Target::of(address);
-        let read = self.stores[1].coordinator.read_row(&target, Fetch::Head).await;
+        let read = self.stores[1].coordinator.read_row(&target, Fetch::Metadata).await;
         read.unwrap().into_live()
     }
 

@@ -17,7 +17,7 @@ use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject, read_as_body};
 use trellis_spec::layout::{Knowledge, initial};
 use trellis_spec::peer::Peer;
-use trellis_storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
+use trellis_storage::{BlockFiles, BlockSetup, DataDirectory, DiskRows, RowsConfig};
 use trellis_store::{ClusterStore, SecretWrapping};
 
 use crate::fixtures::{key, member, origin};
@@ -76,7 +76,7 @@ pub(super) fn start_node_with(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes
         ahead_us: ahead_us.clone(),
     });
     let env = Env { clock, ..real };
-    let data = DataFolder::open(dir).unwrap();
+    let data = DataDirectory::open(dir).unwrap();
     let (rows, _) = DiskRows::open(&data, RowsConfig::default(), env.random.clone()).unwrap();
     let blocks = Arc::new(BlockFiles::open(&data, &BlockSetup::default(), env.random.as_ref()).unwrap());
     let member = member(1);
@@ -87,7 +87,7 @@ pub(super) fn start_node_with(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes
     let limits = Limits {
         inline_max_bytes: 1 << 10,
         block_bytes,
-        collect_steps_per_s: 100_000,
+        gc_steps_per_s: 100_000,
         ..Limits::default()
     };
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());

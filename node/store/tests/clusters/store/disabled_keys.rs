@@ -18,7 +18,7 @@ use super::{ClusterStore, member, three_nodes};
 /// Whether a release that knows only the expiry of a key accepts it, even with the earliest possible clock.
 async fn is_accepted_by_earlier_releases(store: &ClusterStore, key: &AccessKey) -> bool {
     let target = Target::of(Address::access_key(key.as_str()));
-    let found = store.coordinator.read_row(&target, Fetch::Head).await.unwrap();
+    let found = store.coordinator.read_row(&target, Fetch::Metadata).await.unwrap();
     found.live().and_then(KeyRow::read).unwrap().expires_ms != Some(0)
 }
 

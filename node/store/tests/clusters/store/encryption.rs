@@ -73,7 +73,7 @@ impl Cluster {
         };
         let (seal, key) = Seal::new(&self.stores[0], scheme, method, &wrapping);
         let metadata = Metadata {
-            beside: seal.to_internal_metadata(),
+            internal: seal.to_internal_metadata(),
             ..Metadata::default()
         };
         (metadata, key)

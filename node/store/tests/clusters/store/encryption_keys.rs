@@ -121,7 +121,7 @@ fn other_nodes_admit_no_write_with_a_key_once_its_deletion_has_started() {
 
         // The deletion waits for nodes that still have the key cached.
         let mut deletion = pin!(stores[0].delete_encryption_key("office"));
-        let ttl = Duration::from_millis(Limits::default().control_cache_ms);
+        let ttl = Duration::from_millis(Limits::default().metadata_cache_ttl_ms);
         let clock = stores[1].coordinator.env.clock.clone();
         tokio::select! {
             biased;

@@ -15,7 +15,7 @@ fn entry_is_changed_only_if_it_is_unchanged_since_it_was_read() {
         assert!(stores[1].change_entry("token-2", "b", None, text("3")).await.unwrap());
 
         let first = stores[1].entry("token", "a").await.unwrap().unwrap();
-        let expected_op = Some(first.made_by);
+        let expected_op = Some(first.written_by);
         assert!(
             stores[1]
                 .change_entry("token", "a", expected_op, text("4"))
@@ -29,7 +29,7 @@ fn entry_is_changed_only_if_it_is_unchanged_since_it_was_read() {
         let second = stores[2].entry("token", "a").await.unwrap().unwrap();
         assert!(
             stores[2]
-                .change_entry("token", "a", Some(second.made_by), None)
+                .change_entry("token", "a", Some(second.written_by), None)
                 .await
                 .unwrap()
         );

@@ -79,7 +79,7 @@ fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<
 
 #[test]
 fn full_disk_accepts_writes_after_the_short_grace_period() {
-    let grace = Duration::from_millis(limits().collect_grace_full_ms);
+    let grace = Duration::from_millis(limits().gc_grace_full_ms);
     for method in [WriteMethod::Put, WriteMethod::Parts] {
         let (waited, prediction_error) = time_until_writable(method, Duration::from_secs(700));
         assert!((grace..grace + COLLECTOR_DELAY).contains(&waited), "{waited:?}");
@@ -94,7 +94,7 @@ fn full_disk_accepts_writes_after_the_short_grace_period() {
 fn grace_period_of_new_objects_overlaps_their_proposal_deadline() {
     let limits = limits();
     let skew = Duration::from_millis(limits.clock_skew_max_ms);
-    let proposal_deadline = Duration::from_secs(limits.upload_least_s) + 2 * skew;
+    let proposal_deadline = Duration::from_secs(limits.upload_timeout_min_s) + 2 * skew;
     for method in [WriteMethod::Put, WriteMethod::Parts] {
         let (waited, _) = time_until_writable(method, Duration::ZERO);
         assert!(waited < proposal_deadline + COLLECTOR_DELAY, "{waited:?}");

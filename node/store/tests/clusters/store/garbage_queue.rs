@@ -72,7 +72,7 @@ fn missed_garbage_waits_for_a_requested_or_scheduled_sweep() {
     for is_requested in [true, false] {
         Simulation::run(2, move |simulation| async move {
             let limits = Limits {
-                scrub_pause_s: 200,
+                scrub_interval_s: 200,
                 ..limits()
             };
             let mut cluster = Cluster::with_checked_objects(simulation, limits).await;
@@ -100,7 +100,7 @@ fn first_sweep_builds_the_index_although_restarts_interrupt_it() {
         let limits = Limits {
             inline_max_bytes: 0,
             block_bytes: 512,
-            collect_steps_per_s: 4,
+            gc_steps_per_s: 4,
             ..limits()
         };
         let mut cluster = Cluster::start_with(simulation, limits).await;
@@ -151,7 +151,7 @@ fn node_without_space_for_the_index_sweeps_only_after_deletions() {
 fn waiting_space_is_reported_with_its_reason() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits {
-            collect_grace_ms: 30_000,
+            gc_grace_ms: 30_000,
             ..limits()
         };
         let mut cluster = Cluster::start_with(simulation, limits).await;
@@ -188,8 +188,8 @@ fn waiting_space_is_reported_with_its_reason() {
 fn waiting_space_is_exact_for_objects_of_different_sizes() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits {
-            upload_least_s: 25,
-            collect_grace_ms: 30_000,
+            upload_timeout_min_s: 25,
+            gc_grace_ms: 30_000,
             ..limits()
         };
         let mut cluster = Cluster::start_with(simulation, limits).await;

@@ -124,16 +124,16 @@ fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
 /// The default upload timeouts, with rare collector rounds so that a week is quick to simulate.
 pub(super) fn default_upload_limits() -> Limits {
     let Limits {
-        upload_valid_s,
+        upload_timeout_max_s,
         upload_idle_s,
         ..
     } = Limits::default();
     Limits {
-        upload_valid_s,
+        upload_timeout_max_s,
         upload_idle_s,
         // Every part gets the same timeout as one of unknown size.
-        upload_least_s: upload_valid_s,
-        collect_pause_ms: 3_600_000,
+        upload_timeout_min_s: upload_timeout_max_s,
+        gc_interval_ms: 3_600_000,
         ..limits()
     }
 }

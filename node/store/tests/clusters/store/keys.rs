@@ -33,7 +33,7 @@ fn rotation_changes_only_the_secret_of_a_key() {
         let (key, new) = stores[1].rotate_key(old.id.as_str()).await.unwrap();
         assert_ne!(new, old.secret);
         assert_eq!(secret(&stores[1], &old.id).await, new, "on the rotating node");
-        let ttl = Duration::from_millis(Limits::default().control_cache_ms);
+        let ttl = Duration::from_millis(Limits::default().metadata_cache_ttl_ms);
         simulation.sleep(ttl).await;
         for store in &stores {
             assert_eq!(secret(store, &old.id).await, new, "on all nodes after the cache TTL");
@@ -134,7 +134,7 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
                 async |store: &ClusterStore| store.signer(&child).await.unwrap().map(|found| found.credential.rate);
             let local = rate(store).await;
             simulation
-                .sleep(Duration::from_millis(Limits::default().control_cache_ms))
+                .sleep(Duration::from_millis(Limits::default().metadata_cache_ttl_ms))
                 .await;
             for store in &stores {
                 assert_eq!(rate(store).await, local);

@@ -57,7 +57,7 @@ fn permission_changes_reach_all_nodes_within_the_cache_ttl() {
                 "on the node that made the change: {step:?}"
             );
             simulation
-                .sleep(Duration::from_millis(Limits::default().control_cache_ms))
+                .sleep(Duration::from_millis(Limits::default().metadata_cache_ttl_ms))
                 .await;
             for store in &stores {
                 assert_eq!(
@@ -99,7 +99,7 @@ fn concurrent_permission_change_does_not_revive_a_deleted_bucket() {
             };
             let (deleted, change_result) = tokio::join!(stores[0].delete_bucket(&origin, &bucket), change);
             simulation
-                .sleep(Duration::from_millis(Limits::default().control_cache_ms))
+                .sleep(Duration::from_millis(Limits::default().metadata_cache_ttl_ms))
                 .await;
             let found = stores[2].bucket(&photos()).await;
             match deleted {

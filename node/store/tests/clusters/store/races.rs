@@ -26,7 +26,7 @@ impl Cluster {
             ObjectAddress::current(&self.bucket, &key),
             change,
         );
-        assert_eq!(request.await.unwrap().info.metadata.beside[name], value);
+        assert_eq!(request.await.unwrap().info.metadata.internal[name], value);
     }
 
     async fn header(&self, name: &str) -> Option<String> {
@@ -34,7 +34,7 @@ impl Cluster {
             .head_object(HeadObject::current(&self.bucket, &key("object")))
             .await
             .result;
-        info.unwrap().metadata.beside.remove(name)
+        info.unwrap().metadata.internal.remove(name)
     }
 }
 

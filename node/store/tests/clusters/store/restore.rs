@@ -330,7 +330,7 @@ fn public_version_is_not_restored_while_public_acls_are_blocked() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::with_restorable_bucket(simulation).await;
         let mut public = Metadata::default();
-        public.beside.insert("x-amz-acl".to_owned(), "public-read".to_owned());
+        public.internal.insert("x-amz-acl".to_owned(), "public-read".to_owned());
         cluster.put_body("a", public, Body::from_bytes("old")).await;
         let request = cluster.restore_point().await;
         cluster.put("a", b"new").await.unwrap();
@@ -439,7 +439,7 @@ fn restore_reports_the_lifecycle_rules_that_will_expire_its_result() {
         }
         let mut tagged = Metadata::default();
         tagged
-            .beside
+            .internal
             .insert(trellis_s3api::tags::HEADER.to_owned(), "kind=draft".to_owned());
         cluster.put_body("tagged", tagged, Body::from_bytes("old")).await;
         let request = cluster.restore_point().await;

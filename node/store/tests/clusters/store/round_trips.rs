@@ -376,7 +376,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
             ..Faults::none()
         };
         let limits = Limits {
-            control_cache_ms: 600_000,
+            metadata_cache_ttl_ms: 600_000,
             ..Limits::default()
         };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);

@@ -26,7 +26,7 @@ const MOON_FILTER: &str = "tags.project = 'moon'";
 pub(super) fn tagged(project: &str) -> PutObject {
     let mut put = PutObject::default();
     let tag = (tags::HEADER.to_owned(), format!("project={project}"));
-    put.metadata.beside.extend([tag]);
+    put.metadata.internal.extend([tag]);
     put
 }
 

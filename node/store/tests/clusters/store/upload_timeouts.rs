@@ -139,7 +139,7 @@ fn error_names_the_maximum_timeout_if_a_lower_rate_would_not_help() {
 fn copy_fails_when_its_timeout_expires() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits {
-            upload_valid_s: 3,
+            upload_timeout_max_s: 3,
             ..limits()
         };
         let cluster = Cluster::start_with(simulation, limits).await;

@@ -67,8 +67,8 @@ impl ObjectAttributes {
     fn readable(authorizer: &Authorizer<'_>, key: &ObjectKey, mut info: ObjectInfo) -> ObjectAttributes {
         let may_read_tags = authorizer.may_read("GetObjectTagging", key, &info);
         let may_read_headers =
-            authorizer.may_read("GetObject", key, &info) && !info.metadata.beside.contains_key(CUSTOMER_ALGORITHM);
-        let tags = info.metadata.beside.remove(tags::HEADER).filter(|_| may_read_tags);
+            authorizer.may_read("GetObject", key, &info) && !info.metadata.internal.contains_key(CUSTOMER_ALGORITHM);
+        let tags = info.metadata.internal.remove(tags::HEADER).filter(|_| may_read_tags);
         let headers = if may_read_headers {
             headers(info.metadata)
         } else {

@@ -2,7 +2,7 @@
 //!
 //! The *seal* of an object is its encryption method and its wrapped data key; see [`crate::encryption`].
 //!
-//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
+//! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -106,7 +106,7 @@ pub(crate) async fn seal_copy(
         (&seal.method, seal.version, seal.scheme()) == (&method, wrapping_key.version, Scheme::Gcm)
     });
     let (seal, key) = reusable.unwrap_or_else(|| Seal::new(&*server.store, Scheme::Gcm, method, &wrapping_key));
-    metadata.beside.append(&mut seal.to_internal_metadata());
+    metadata.internal.append(&mut seal.to_internal_metadata());
     Ok(Some(key))
 }
 

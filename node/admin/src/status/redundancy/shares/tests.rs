@@ -42,7 +42,7 @@ fn status_with(
         .zip(faults)
         .map(|(id, reason)| (NodeId(id), *reason, Missing::default()))
         .collect();
-    let is_online = |member: &&Member| faults.get(member.id.0 as usize - 1) != Some(&Reason::Away);
+    let is_online = |member: &&Member| faults.get(member.id.0 as usize - 1) != Some(&Reason::Offline);
     let online = layout.members.iter().filter(is_online);
     let reply = |node| {
         ConditionReply::Condition(Condition {
@@ -72,19 +72,19 @@ fn status_with(
 
 #[test]
 fn offline_and_incomplete_replicas_reduce_the_tolerated_losses() {
-    use Reason::{Away, Comparing, Outdated, Starting};
+    use Reason::{Comparing, Offline, Outdated, Starting};
     let losses = |faults: &[Reason]| status(&coded(Code::FourTwo), faults).unwrap().tolerated_losses;
     assert_eq!(losses(&[Outdated]), Some(2));
     assert_eq!(losses(&[Starting]), Some(1));
-    assert_eq!(losses(&[Away]), Some(1));
-    assert_eq!(losses(&[Away, Comparing, Comparing]), Some(0));
-    assert_eq!(losses(&[Away, Away, Away]), None);
+    assert_eq!(losses(&[Offline]), Some(1));
+    assert_eq!(losses(&[Offline, Comparing, Comparing]), Some(0));
+    assert_eq!(losses(&[Offline, Offline, Offline]), None);
     assert_eq!(status(&plain(3), &[]), None);
 }
 
 #[test]
 fn blocks_and_pauses_that_several_owners_report_are_counted_once() {
-    for faults in [&[][..], &[Reason::Away]] {
+    for faults in [&[][..], &[Reason::Offline]] {
         let status = status(&coded(Code::TwoOne), faults).unwrap();
         assert_eq!((status.waiting_blocks, status.paused.len()), (10, faults.len()));
     }
@@ -95,7 +95,7 @@ fn witness_does_not_count_as_a_copy() {
     let mut layout = plain(3);
     layout.members[2].set_witness(true);
     assert_eq!(status(&layout, &[]).unwrap().tolerated_losses, Some(1));
-    let text = status(&layout, &[Reason::Away]).unwrap().summary.join("; ");
+    let text = status(&layout, &[Reason::Offline]).unwrap().summary.join("; ");
     for expected in ["holds 10 blocks (about 4.8 KiB)", "is offline", "only one storage node"] {
         assert!(text.contains(expected), "{text}");
     }
@@ -114,7 +114,7 @@ fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() 
         status.is_counted
     };
     assert!(is_finished(&[], [Some(1); 3]));
-    assert!(!is_finished(&[Reason::Away], [Some(1); 3]));
+    assert!(!is_finished(&[Reason::Offline], [Some(1); 3]));
     assert!(!is_finished(&[], [Some(1), Some(1), Some(2)]));
     assert!(!is_finished(&[], [Some(1), None, Some(1)]));
     assert!(!is_finished(&[], [None; 3]));

@@ -108,7 +108,7 @@ impl<'a, S: Scope> Listing<'a, S> {
             let has_reply = self.receive().await;
             self.sync.check_view()?;
             if !has_reply {
-                return Err(Interrupted::Unreached);
+                return Err(Interrupted::NoQuorum);
             }
         }
     }

@@ -149,7 +149,7 @@ impl<'a, S: Scope> Search<'a, S> {
         let reported = if has_missed { 0 } else { reported };
         match sync.coordinator.rebuild_if_possible(&sync.place, name, reported).await {
             Ok((block, suppliers)) => {
-                let bytes = self.store(block).await?.ok_or(Interrupted::Unreached)?;
+                let bytes = self.store(block).await?.ok_or(Interrupted::NoQuorum)?;
                 Ok(Some((suppliers, bytes)))
             }
             Err(shortfall) => {
@@ -185,7 +185,7 @@ impl<'a, S: Scope> Search<'a, S> {
             Err(error) if error.is_full() => Err(Interrupted::Full),
             Ok(_) => Ok(None),
             // The local disks are unavailable, so another holder's copy could not be stored either.
-            Err(error @ BlockStoreError::Blocks(BlocksError::Away { .. } | BlocksError::Closed { .. })) => {
+            Err(error @ BlockStoreError::Blocks(BlocksError::Offline { .. } | BlocksError::Closed { .. })) => {
                 Err(Interrupted::BlockStore(error))
             }
             Err(error) => {

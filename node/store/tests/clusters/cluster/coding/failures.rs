@@ -180,7 +180,9 @@ fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_
             } else {
                 cluster.delete(0, "object").await.unwrap();
             }
-            simulation.sleep(Duration::from_millis(limits().repair_pause_ms)).await;
+            simulation
+                .sleep(Duration::from_millis(limits().repair_interval_ms))
+                .await;
             assert_eq!(disks[2].names(), []);
         });
     }
@@ -249,7 +251,7 @@ fn too_few_fragments_delay_a_replacement_only_while_a_row_uses_them() {
     Simulation::run(10, |simulation| async move {
         // The version cannot be proven dead during the test.
         let mut limits = limits();
-        limits.upload_valid_s = 86_400;
+        limits.upload_timeout_max_s = 86_400;
         let (cluster, body) = (
             Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await,
             content(1),

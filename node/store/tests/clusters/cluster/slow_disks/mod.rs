@@ -57,7 +57,7 @@ impl SlowCluster {
             members,
             limits: Limits {
                 inline_max_bytes: INLINE_MAX_BYTES,
-                upload_valid_s: 30,
+                upload_timeout_max_s: 30,
                 ..Limits::default()
             },
             starts_all_workers: false,

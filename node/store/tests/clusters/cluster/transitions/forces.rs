@@ -98,7 +98,7 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         assert!(cluster.get(0, "object").await.is_err(), "most replicas have failed");
         assert!(matches!(
             elect(&cluster.nodes[0].coordinator, cluster.next_layout(0, &[1])).await,
-            Err(ElectError::Unreached | ElectError::Unknown)
+            Err(ElectError::NoQuorum | ElectError::Unknown)
         ));
 
         let lost = cluster.force(0, 0, &[1, 2], &[1]).await;
@@ -307,7 +307,7 @@ fn force_fails_if_the_surviving_electors_are_unreachable() {
         cluster.disconnect(0, 1);
         cluster.disconnect(0, 2);
         let forced = cluster.force(0, 1, &[2], &[1, 2]).await;
-        assert!(matches!(forced, Err(ElectError::Unreached)), "{forced:?}");
+        assert!(matches!(forced, Err(ElectError::NoQuorum)), "{forced:?}");
         cluster.elect_owners(1, &[2, 3]).await;
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;

@@ -15,9 +15,9 @@ const GRACE: Duration = Duration::from_secs(200);
 fn clock_that_is_behind_does_not_shorten_the_grace_period() {
     Simulation::run(1, |simulation| async move {
         let limits = Limits {
-            collect_pause_ms: 2_000,
-            collect_grace_ms: GRACE.as_secs() * 1000,
-            upload_valid_s: 30,
+            gc_interval_ms: 2_000,
+            gc_grace_ms: GRACE.as_secs() * 1000,
+            upload_timeout_max_s: 30,
             ..Limits::default()
         };
         let cluster = Cluster::start_with_replicas(&simulation, 4, 3, 3, limits).await;

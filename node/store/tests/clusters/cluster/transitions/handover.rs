@@ -258,8 +258,8 @@ fn former_owner_without_a_quorum_names_the_offline_owners() {
 fn blocks_behind_a_placeholder_are_kept_until_the_object_is_deleted() {
     Simulation::run(10, |simulation| async move {
         let limits = Limits {
-            upload_valid_s: 30,
-            collect_grace_ms: 1_000,
+            upload_timeout_max_s: 30,
+            gc_grace_ms: 1_000,
             ..Limits::default()
         };
         let cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;

@@ -37,7 +37,7 @@ fn node_can_be_added_and_redundancy_restored_before_a_dead_node_is_removed() {
             report
                 .lacks
                 .iter()
-                .any(|entry| (entry.node, entry.why) == (dead, Reason::Away))
+                .any(|entry| (entry.node, entry.why) == (dead, Reason::Offline))
         );
         for members in [&[1, 2, 3, 4, 5, 6][..], &[1, 2, 3, 4, 6]] {
             cluster.elect_members(1, members).await;

@@ -24,11 +24,11 @@ impl Cluster {
     /// The first three nodes own the object `original`.
     async fn with_collectors(simulation: &Simulation, nodes: u8) -> Self {
         let limits = Limits {
-            upload_valid_s: 30,
-            upload_least_s: 10,
+            upload_timeout_max_s: 30,
+            upload_timeout_min_s: 10,
             clock_skew_max_ms: 1_000,
-            collect_pause_ms: 5_000,
-            collect_grace_ms: 5_000,
+            gc_interval_ms: 5_000,
+            gc_grace_ms: 5_000,
             ..Limits::default()
         };
         let mut cluster = Cluster::start_with_limits(simulation, nodes, 3, limits).await;

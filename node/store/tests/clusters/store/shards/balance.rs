@@ -22,8 +22,8 @@ impl Cluster {
         let limits = Limits {
             shard_interval_ms: 1_000,
             shard_min_imbalance_bytes: 8 << 10,
-            collect_pause_ms: 3_600_000,
-            collect_steps_per_s: 10_000,
+            gc_interval_ms: 3_600_000,
+            gc_steps_per_s: 10_000,
             ..limits()
         };
         let cluster = Cluster::with_node_count(simulation, limits, NODES).await;

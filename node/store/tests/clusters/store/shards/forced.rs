@@ -342,7 +342,7 @@ fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
             .store()
             .objects
             .versions
-            .find(&bucket, &name, Some(VersionId::Null), Fetch::Head)
+            .find(&bucket, &name, Some(VersionId::Null), Fetch::Metadata)
             .await;
         assert!(null.unwrap().unwrap().lock.legal_hold);
         assert_eq!(disaster.get("a").await.unwrap(), b"suspended");
@@ -437,7 +437,7 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
             .store()
             .objects
             .versions
-            .find(&disaster.cluster.bucket, &name, None, Fetch::Head)
+            .find(&disaster.cluster.bucket, &name, None, Fetch::Metadata)
             .await;
         let log = Target::of(rows.attempt_log(current.unwrap().unwrap().body.object().unwrap().version));
         coordinator

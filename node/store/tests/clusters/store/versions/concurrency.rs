@@ -248,7 +248,7 @@ fn a_retried_change_of_versioning_waits_until_caches_have_expired() {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
         let (coordinator, other) = (&cluster.stores[0].coordinator, &cluster.stores[2]);
         other.bucket(&cluster.bucket.name).await.unwrap();
-        let timeout = Duration::from_millis(coordinator.limits.control_cache_ms / 4);
+        let timeout = Duration::from_millis(coordinator.limits.metadata_cache_ttl_ms / 4);
         let first = cluster.configure(Versioning::Enabled, None);
         assert!(coordinator.env.timeout(timeout, first).await.is_err());
 

@@ -303,7 +303,7 @@ fn the_concurrent_checks_of_the_audit_share_one_rate_limit() {
         replicas.retain(|node| !disaster.lost.contains(node));
         let coordinator = &disaster.cluster.stores[replicas[0]].coordinator;
         assert!(coordinator.recovery.request());
-        let step = Duration::from_micros(1_000_000 / (limits().collect_steps_per_s * IDLE_SPEEDUP));
+        let step = Duration::from_micros(1_000_000 / (limits().gc_steps_per_s * IDLE_SPEEDUP));
         let mut steps = 0;
         while coordinator.recovery.needs_audit() {
             let report = coordinator.replica.repairs().recovery.report();

@@ -115,7 +115,9 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
             let uploads = index.span(index.uploads_from(b"", None), 10);
             let uploads = coordinator.list_rows(&uploads, ReplyFilter::All).await.unwrap().page;
             let mut uploads = uploads.live().filter_map(|(_, row)| row.upload());
-            let deleted = coordinator.read_row(&index.object(&key("deleted")), Fetch::Head).await;
+            let deleted = coordinator
+                .read_row(&index.object(&key("deleted")), Fetch::Metadata)
+                .await;
             [
                 disaster.get("old").await.is_ok(),
                 uploads.any(|upload| upload.state == UploadState::Open),

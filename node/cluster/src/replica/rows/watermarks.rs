@@ -1,4 +1,4 @@
-//! Purge watermarks (*floors*) and tombstone purging at a replica. [`trellis_spec::tombstone`] decides; this module
+//! Purge watermarks (*watermarks*) and tombstone purging at a replica. [`trellis_spec::tombstone`] decides; this module
 //! persists the results.
 //!
 //! A purge holds the partition's lock like any change of rows, so no request sees the tombstone gone together with the
@@ -16,8 +16,8 @@ use trellis_spec::peer::CallReply;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, RowKey, is_purgeable};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report, tombstone_ballot};
-use trellis_spec::trace::{PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
+use trellis_spec::tombstone::{SyncActivity, may_purge, report, tombstone_ballot, watermark_after_purge};
+use trellis_spec::trace::{PurgeContext, PurgedRow, RaisedWatermark, Record, ReportStep};
 use trellis_storage::{Position, Versioned};
 
 use super::RowReplica;
@@ -82,23 +82,29 @@ impl RowReplica<'_> {
 
     /// Raises the purge watermark to the one that this node's sync received under this view. The node then serves the
     /// partition, so its gates and fences must already be durable.
-    pub(crate) async fn raise_floor(&self, context: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
+    pub(crate) async fn raise_watermark(&self, context: RequestContext, watermark: Stamp) -> Result<(), ReplicaError> {
         self.replica.cells().ready().await?;
-        let position = self.replica.read(|| self.raise_floor_locked(context, floor)).await?;
+        let position = self
+            .replica
+            .read(|| self.raise_watermark_locked(context, watermark))
+            .await?;
         self.replica.durable(position).await
     }
 
-    fn raise_floor_locked(&self, context: RequestContext, floor: Stamp) -> Result<Position, ReplicaError> {
+    fn raise_watermark_locked(&self, context: RequestContext, watermark: Stamp) -> Result<Position, ReplicaError> {
         let mut rows = self.replica.cells().lock(context.partition);
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        let own_floor = self.replica.cells().floor(epoch)?;
-        let is_higher = own_floor.value.is_none_or(|own_floor| own_floor < floor) && floor > Stamp::ZERO;
+        let own_watermark = self.replica.cells().watermark(epoch)?;
+        let is_higher = own_watermark
+            .value
+            .is_none_or(|own_watermark| own_watermark < watermark)
+            && watermark > Stamp::ZERO;
         if is_higher || !self.replica.is_open(&self.replica.layouts().now(), epoch)? {
-            let position = rows.raise(epoch, floor)?;
-            self.record_raised(epoch, floor, position);
+            let position = rows.raise(epoch, watermark)?;
+            self.record_raised(epoch, watermark, position);
             return Ok(position);
         }
-        Ok(own_floor.written_at)
+        Ok(own_watermark.written_at)
     }
 
     /// Reports the stamp that this node holds for each of these rows.
@@ -138,7 +144,7 @@ impl RowReplica<'_> {
         };
         let (mut value, mut written_at) = (Vec::with_capacity(keys.len()), Position::default());
         for key in keys {
-            let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
+            let cell = self.replica.cells().load(epoch, key, Fetch::Metadata)?;
             let is_allowed = self.replica.shards().allows_purge(context, epoch, key)?;
             value.push(if is_allowed { report(&cell.value) } else { Stamp::ZERO });
             written_at = written_at.max(cell.written_at);
@@ -177,20 +183,20 @@ impl RowReplica<'_> {
         let Some(purge_context) = self.purge_context(context) else {
             return Ok((0, Position::default()));
         };
-        let mut floor = self.replica.cells().floor(epoch)?.value.unwrap_or_default();
+        let mut watermark = self.replica.cells().watermark(epoch)?.value.unwrap_or_default();
         let mut purged = Vec::new();
         for (key, tombstone) in tombstones {
             let is_allowed = is_purgeable(key)
                 && self.is_old(*tombstone)
                 && self.replica.shards().allows_purge(context, epoch, key)?;
-            let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
-            let raised = floor_after_purge::<Row, NodeRules>(&cell.value, floor, *tombstone);
+            let cell = self.replica.cells().load(epoch, key, Fetch::Metadata)?;
+            let raised = watermark_after_purge::<Row, NodeRules>(&cell.value, watermark, *tombstone);
             if let Some(raised) = raised.filter(|_| is_allowed) {
                 assert!(
                     tombstone_ballot(&cell.value).is_some_and(|ballot| ballot <= raised),
                     "only a tombstone is purged, and the watermark then rejects every write that it would have"
                 );
-                floor = raised;
+                watermark = raised;
                 purged.push((key, *tombstone));
             }
         }
@@ -198,8 +204,8 @@ impl RowReplica<'_> {
             return Ok((0, Position::default()));
         }
         let keys: Vec<&RowKey> = purged.iter().map(|(key, _)| *key).collect();
-        let position = rows.purge(epoch, &keys, floor)?;
-        self.record_purged(epoch, purge_context, &purged, floor, position);
+        let position = rows.purge(epoch, &keys, watermark)?;
+        self.record_purged(epoch, purge_context, &purged, watermark, position);
         Ok((u32::try_from(purged.len()).unwrap_or(u32::MAX), position))
     }
 
@@ -260,7 +266,7 @@ impl RowReplica<'_> {
         epoch: PartitionEpoch,
         purge_context: PurgeContext,
         purged: &[(&RowKey, Stamp)],
-        floor: Stamp,
+        watermark: Stamp,
         position: Position,
     ) {
         let Some(recorder) = self.replica.recorder() else {
@@ -273,18 +279,18 @@ impl RowReplica<'_> {
                 grounds: purge_context,
                 key: (*key).clone(),
                 tombstone: *tombstone,
-                floor,
+                watermark,
                 position: position.0,
             }));
         }
     }
 
-    fn record_raised(&self, epoch: PartitionEpoch, floor: Stamp, position: Position) {
+    fn record_raised(&self, epoch: PartitionEpoch, watermark: Stamp, position: Position) {
         if let Some(recorder) = self.replica.recorder() {
-            recorder.record(&Record::Raised(RaisedFloor {
+            recorder.record(&Record::Raised(RaisedWatermark {
                 partition: epoch.partition,
                 entered: epoch.entered,
-                floor,
+                watermark,
                 position: position.0,
             }));
         }
