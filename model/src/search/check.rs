@@ -209,6 +209,18 @@ impl Rng {
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.next_u64() % end.max(1)
     }
+
+    /// One of `choices`, with a probability that is proportional to its weight.
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T], weight: impl Fn(T) -> u64) -> T {
+        let mut roll = self.below(choices.iter().map(|choice| weight(*choice)).sum());
+        for choice in choices {
+            match roll.checked_sub(weight(*choice)) {
+                Some(rest) => roll = rest,
+                None => return *choice,
+            }
+        }
+        unreachable!("the roll is less than the sum of the weights")
+    }
 }
 
 fn report_of_checker<M: Model, W>(

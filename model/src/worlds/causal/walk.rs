@@ -59,7 +59,7 @@ fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut Has
         }
         actions
     };
-    let mut weights: Vec<u64> = (0..=background).map(|_| pick(rng, &ACTOR_WEIGHTS, &|_| 1)).collect();
+    let mut weights: Vec<u64> = (0..=background).map(|_| rng.pick(&ACTOR_WEIGHTS, |_| 1)).collect();
     for _ in 0..BURSTS_MAX {
         if state
             .calls
@@ -71,22 +71,22 @@ fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut Has
         let actors: Vec<usize> = (0..=background)
             .filter(|actor| !actions_of(state, *actor).is_empty())
             .collect();
-        let actor = pick(rng, &actors, &|actor| weights[actor]);
+        let actor = rng.pick(&actors, |actor| weights[actor]);
         let unreachable = rng.below(world.nodes as u64 + 1) as usize;
-        let length = pick(rng, &BURST_LENGTHS, &|_| 1);
+        let length = rng.pick(&BURST_LENGTHS, |_| 1);
         for _ in 0..if actor == background { 1 } else { length } {
             let actions = actions_of(state, actor);
             if actions.is_empty() {
                 break;
             }
-            let action = pick(rng, &actions, &|action| weight(action, unreachable));
+            let action = rng.pick(&actions, |action| weight(action, unreachable));
             world.apply(state, action);
             path.push(action);
             if state.violated.is_some() {
                 return path;
             }
         }
-        weights[actor] = pick(rng, &ACTOR_WEIGHTS, &|_| 1);
+        weights[actor] = rng.pick(&ACTOR_WEIGHTS, |_| 1);
         let mut hasher = DefaultHasher::new();
         state.hash(&mut hasher);
         visited.insert(hasher.finish());
@@ -104,15 +104,4 @@ fn weight(action: Action, unreachable: usize) -> u64 {
         Action::Deliver(..) | Action::DeliverPull(..) | Action::Deadline(_) => 4,
         Action::LoseResponse(..) => 1,
     }
-}
-
-fn pick<T: Copy>(rng: &mut Rng, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
-    let mut roll = rng.below(choices.iter().map(|choice| weight(*choice)).sum());
-    for choice in choices {
-        match roll.checked_sub(weight(*choice)) {
-            Some(rest) => roll = rest,
-            None => return *choice,
-        }
-    }
-    unreachable!("the roll is less than the sum of the weights")
 }

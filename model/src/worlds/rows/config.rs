@@ -120,15 +120,6 @@ pub enum Deadlines {
     Never,
 }
 
-/// Which nodes learn of a new layout spontaneously.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Learning {
-    /// Only its replicas. The others learn of it from requests and pulls.
-    NewOwners,
-    /// Every node.
-    Anyone,
-}
-
 /// How many syncing nodes can settle rows concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlers {

@@ -49,8 +49,8 @@ use trellis_spec::register::WriteMode;
 use trellis_spec::stamp::Stamp;
 
 pub use config::{
-    AntiEntropy, Clocks, Collection, Comparing, Deadlines, DiskLoss, Disks, Entrance, Faults, Fusion, Learning, Resend,
-    Restamp, Settlers, Snapshots, Stamps, Witness,
+    AntiEntropy, Clocks, Collection, Comparing, Deadlines, DiskLoss, Disks, Entrance, Faults, Fusion, Resend, Restamp,
+    Settlers, Snapshots, Stamps, Witness,
 };
 pub use replay::{ReplayAction, ReplayPlan, ReplayStep, ReplyDelivery};
 pub(crate) use replay::{ReplayPlanError, node_number};
@@ -91,8 +91,6 @@ pub struct World {
     pub decided: u8,
     /// The forced layout, if any.
     pub force: Option<Force>,
-    /// Which nodes learn of a layout spontaneously.
-    pub learning: Learning,
     /// How many syncs can settle rows concurrently.
     pub settlers: Settlers,
     /// When the source of a pull reads its rows.
@@ -177,7 +175,6 @@ impl World {
             layouts,
             decided: 1,
             force: None,
-            learning: Learning::Anyone,
             settlers: Settlers::Any,
             snapshots: Snapshots::AfterFence,
             comparing: Comparing::Never,

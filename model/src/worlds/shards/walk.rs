@@ -72,7 +72,7 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trai
 }
 
 fn pause(rng: &mut Rng) -> u64 {
-    let bound = pick(rng, &PAUSES, &|_| 1);
+    let bound = rng.pick(&PAUSES, |_| 1);
     1 + rng.below(bound)
 }
 
@@ -102,7 +102,7 @@ fn burst(
         .map(|partition| partition.first + rng.below(partition.nodes() as u64 + 1) as usize);
     let distant: Vec<usize> = distant.collect();
     let length = if agent < world.roles.len() {
-        pick(rng, &BURST_LENGTHS, &|_| 1)
+        rng.pick(&BURST_LENGTHS, |_| 1)
     } else {
         1
     };
@@ -110,7 +110,7 @@ fn burst(
         if actions.is_empty() || state.violated.is_some() {
             break;
         }
-        let action = pick(rng, &actions, &|action| weight(state, action, &distant));
+        let action = rng.pick(&actions, |action| weight(state, action, &distant));
         world.apply(state, action);
         path.push(action);
         let message = state.actors.get(agent).and_then(|actor| actor.endpoint.pending.first());
@@ -147,15 +147,4 @@ fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
         Action::DeliverLate(_) | Action::Abandon | Action::AdvanceLayout(_) | Action::RaiseWatermark(_) => 1,
         Action::Restart(_) => 1,
     }
-}
-
-fn pick<T: Copy>(rng: &mut Rng, choices: &[T], weight: &dyn Fn(T) -> u64) -> T {
-    let mut roll = rng.below(choices.iter().map(|choice| weight(*choice)).sum());
-    for choice in choices {
-        match roll.checked_sub(weight(*choice)) {
-            Some(rest) => roll = rest,
-            None => return *choice,
-        }
-    }
-    unreachable!("the roll is less than the sum of the weights")
 }

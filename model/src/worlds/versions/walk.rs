@@ -87,9 +87,9 @@ impl Walk<'_> {
                 return;
             }
             enabled.extend((!background.is_empty()).then_some(ops));
-            let actor = self.pick(&enabled, |actor| weights[actor]);
+            let actor = self.rng.pick(&enabled, |actor| weights[actor]);
             if actor == ops {
-                let action = self.pick(&background, |action| match action {
+                let action = self.rng.pick(&background, |action| match action {
                     Action::RaiseWatermark(_) => 1,
                     Action::Deliver { .. }
                     | Action::DeliverAndCrash { .. }
@@ -116,7 +116,7 @@ impl Walk<'_> {
     fn burst(&mut self, op: usize) {
         let nodes = self.world.nodes() as u64;
         let mut unreachable = self.rng.below(nodes + 1) as usize;
-        for _ in 0..self.pick(&BURST_LENGTHS, |_| 1) {
+        for _ in 0..self.rng.pick(&BURST_LENGTHS, |_| 1) {
             if self.rng.below(8) == 0 {
                 unreachable = self.rng.below(nodes + 1) as usize;
             }
@@ -124,7 +124,7 @@ impl Walk<'_> {
             if actions.is_empty() || self.state.violated.is_some() {
                 return;
             }
-            let action = self.pick(&actions, |action| match action {
+            let action = self.rng.pick(&actions, |action| match action {
                 Action::Deliver { replica, .. } | Action::DeliverAndCrash { replica, .. } if replica != unreachable => {
                     200
                 }
@@ -142,17 +142,6 @@ impl Walk<'_> {
             });
             self.step(action);
         }
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T], weight: impl Fn(T) -> u64) -> T {
-        let mut roll = self.rng.below(choices.iter().map(|choice| weight(*choice)).sum());
-        for choice in choices {
-            match roll.checked_sub(weight(*choice)) {
-                Some(rest) => roll = rest,
-                None => return *choice,
-            }
-        }
-        unreachable!("the roll is less than the sum of the weights")
     }
 
     fn step(&mut self, action: Action) {

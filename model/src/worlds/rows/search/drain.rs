@@ -18,7 +18,7 @@ use stateright::Model;
 use trellis_spec::layout::LayoutVersion;
 
 use crate::operations::coordinator::Outcome;
-use crate::worlds::rows::{Action, Column, Disk, Fusion, Learning, Progress, Resend, Restamp, Settlers, State, World};
+use crate::worlds::rows::{Action, Column, Disk, Fusion, Progress, Resend, Restamp, Settlers, State, World};
 
 /// An upper bound on the steps of an operation without contention.
 const STEPS_MAX: usize = 100;
@@ -50,7 +50,6 @@ pub fn transition_finishes(world: &World, state: &State) -> bool {
     relaxed.restamp = Restamp::CloseOrFar;
     relaxed.resend = Resend::Allowed;
     relaxed.fusion = Fusion::Fused;
-    relaxed.learning = Learning::Anyone;
     relaxed.settlers = Settlers::Any;
     let mut state = state.clone();
     relaxed.restart_deletions(&mut state);

@@ -11,7 +11,7 @@ use super::layouts::can_reply;
 use crate::operations::coordinator::{Call, Move};
 use crate::worlds::rows::state::Running;
 use crate::worlds::rows::{
-    Action, AntiEntropy, Column, Deadlines, Faults, Fusion, Learning, Resend, Restamp, Slot, State, Verdict, World,
+    Action, AntiEntropy, Column, Deadlines, Faults, Fusion, Resend, Restamp, Slot, State, Verdict, World,
 };
 
 impl World {
@@ -159,7 +159,7 @@ impl World {
 
     /// Whether serving the request would change the replica.
     fn would_change(&self, column: u8, replica: &Column, view: View, call: &Call) -> bool {
-        if matches!(call, Call::Pull(_)) && self.learning == Learning::Anyone {
+        if matches!(call, Call::Pull(_)) {
             // The source would only learn of a layout, which it can also do spontaneously.
             return false;
         }

@@ -27,9 +27,7 @@ use crate::operations::coordinator::Call;
 use crate::operations::value::{Key, RowValue};
 use crate::worlds::key_store::{fencing, single_layout};
 use crate::worlds::rows::state::{Disk, Ghost, LayoutState, Running};
-use crate::worlds::rows::{
-    Action, Column, DiskLoss, Disks, Entrance, Force, Learning, Progress, Snapshots, State, World,
-};
+use crate::worlds::rows::{Action, Column, DiskLoss, Disks, Entrance, Force, Progress, Snapshots, State, World};
 use crate::worlds::rules::{MutantRules, PARTITION};
 
 /// The version of the first layout.
@@ -259,8 +257,7 @@ impl World {
         for (index, replica) in state.columns.iter().enumerate().filter(|(_, replica)| !replica.dead) {
             let column = index as u8;
             let layout_state = replica.layout_state;
-            let can_learn = self.learning == Learning::Anyone || self.is_replica_in(layout_state.view.hi.next(), index);
-            if layout_state.view.hi < decided && can_learn {
+            if layout_state.view.hi < decided {
                 actions.push(Action::Learn { column });
             }
             let knowledge = self.knowledge(layout_state.view);
