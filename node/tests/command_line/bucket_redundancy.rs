@@ -7,11 +7,7 @@ use serde_json::{Value, json};
 use trellis_spec::row::BlockName;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{fails, json, ok, start_dev, status, text};
-
-fn arguments<'a>(home: &'a Path, command: &'a str) -> Vec<&'a str> {
-    command.split(' ').chain(["--data", text(home)]).collect()
-}
+use super::support::{arguments, fails, json, ok, start_dev, status, text};
 
 #[test]
 fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {

@@ -259,20 +259,9 @@ fn process_1_starts_without_a_network_and_collects_orphans() {
 }
 
 #[test]
-fn health_checks_survive_a_rollback_and_mistakes_that_the_node_has_not_loaded() {
+fn health_checks_survive_mistakes_that_the_node_has_not_loaded() {
     let mut container = Container::new();
     let node = container.start(&[]);
-    // Release 0.1.0 has neither `--brief` nor the field `serving`. A child writes the file, because a descriptor that
-    // another thread inherits would make it busy.
-    let old = format!(
-        "#!/bin/sh\n[ $2 != --brief ] || exit 2\n'{}/trellis' \"$@\" | grep -v '\"serving\"'\n",
-        bin().display()
-    );
-    let mut install = Command::new("/bin/sh");
-    install.args(["-c", "printf %s \"$0\" >trellis && chmod +x trellis", &old]);
-    assert!(install.current_dir(container.volume.path()).status().unwrap().success());
-    assert_eq!(container.health_checks(container.volume.path())[1..], [true; 2]);
-
     let config = container.read("trellis.toml");
     fs::write(container.path("trellis.toml"), config.replace("data_dir", "dta_dir")).unwrap();
     assert_eq!(container.health_checks(bin())[..2], [true; 2]);

@@ -7,15 +7,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{json, ok, start_dev, text, trellis};
+use super::support::{arguments, json, ok, start_dev, trellis};
 
 const OBJECTS: usize = 6;
 const OBJECT_BYTES: usize = 300_000;
 const ATTRIBUTE: &str = "user.sums";
-
-fn arguments<'a>(home: &'a Path, command: &'a str) -> Vec<&'a str> {
-    command.split(' ').chain(["--data", text(home)]).collect()
-}
 
 fn endpoints(home: &Path) -> Vec<Endpoint> {
     let endpoints = fs::read_to_string(home.join("endpoints.txt")).unwrap();

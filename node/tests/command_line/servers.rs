@@ -320,7 +320,7 @@ fn health_report(endpoint: &str) -> (u16, Value) {
 
 /// The latest position in the commit log of node `subject` that node `observer` has persisted. Peers use it to detect a
 /// data directory that was restored from an older copy.
-fn persisted_position(servers: &Servers, observer: u16, subject: u16) -> Option<u64> {
+pub(super) fn persisted_position(servers: &Servers, observer: u16, subject: u16) -> Option<u64> {
     let id = servers.id(subject);
     let key = id.split('-').next().unwrap();
     let peers = fs::read_to_string(servers.path(&format!("node-{observer}/peers"))).ok()?;

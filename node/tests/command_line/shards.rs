@@ -8,13 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{fails, json, ok, start_dev, text};
+use super::support::{arguments, fails, json, ok, start_dev};
 
 const KEYS: [&str; 4] = ["a", "b", "x", "y"];
-
-fn arguments<'a>(home: &'a Path, command: &'a str) -> Vec<&'a str> {
-    command.split(' ').chain(["--data", text(home)]).collect()
-}
 
 /// Creates the bucket `photos`, and returns its owner.
 fn create_bucket(home: &Path) -> Caller {

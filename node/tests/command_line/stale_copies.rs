@@ -10,15 +10,8 @@ use rustix::process::Signal;
 
 use super::generated::Servers;
 use super::outages::probes;
+use super::servers::persisted_position;
 use super::support::{Process, fails, health, ok, status, text};
-
-/// The commit position of a node that another node has persisted.
-fn persisted_position(servers: &Servers, observer: u16, node: u16) -> Option<u64> {
-    let id = servers.id(node);
-    let peers = fs::read_to_string(servers.path(&format!("node-{observer}/peers"))).ok()?;
-    let line = peers.lines().find(|line| line.starts_with(&id[..64]))?;
-    line.rsplit(' ').next()?.parse().ok()
-}
 
 /// The commit position at which node 3 started.
 fn opened_at(servers: &Servers, node: u16) -> Option<u64> {

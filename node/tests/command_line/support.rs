@@ -89,3 +89,8 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
+
+/// The arguments that run `command`, whose words are separated by spaces, on the node in `home`.
+pub(crate) fn arguments<'a>(home: &'a Path, command: &'a str) -> Vec<&'a str> {
+    command.split(' ').chain(["--data", text(home)]).collect()
+}
