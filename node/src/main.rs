@@ -8,5 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    trellis_cli::run_with_commit(trellis_commit::commit!())
+    trellis_cli::run(trellis_commit::commit!())
 }

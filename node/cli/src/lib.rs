@@ -122,13 +122,8 @@ enum Command {
 /// The result of a command. An error's message states the problem and the next step.
 type CliResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// Runs the command line of this process.
-pub fn run() -> ExitCode {
-    run_with_commit(None)
-}
-
-/// Like [`run`], for a binary that reports this commit in `--version`.
-pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
+/// Runs the command line of this process. `--version` reports `commit`.
+pub fn run(commit: Option<&str>) -> ExitCode {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.get(1).is_some_and(|first| first == container::ENTRY_POINT) {
         arguments.remove(1);

@@ -12,14 +12,9 @@ use trellis_store::NewKey;
 /// A single quote within single quotes.
 const ESCAPED_QUOTE: &str = r"'\''";
 
-/// Writes a client's variables, to be loaded with `set -a; . FILE`. Only the owner can read the file.
-pub fn write(path: &Path, key: &NewKey, endpoint: &str, region: &str) -> Result<(), SecretFileError> {
-    write_with_ca_bundle(path, key, endpoint, region, None)
-}
-
-/// Like [`write()`], but can also set `AWS_CA_BUNDLE`, for an endpoint whose certificate authority clients do not trust
-/// by default.
-pub fn write_with_ca_bundle(
+/// Writes a client's variables, to be loaded with `set -a; . FILE`. Only the owner can read the file. `authority` sets
+/// `AWS_CA_BUNDLE`, for an endpoint whose certificate authority clients do not trust by default.
+pub fn write(
     path: &Path,
     key: &NewKey,
     endpoint: &str,
@@ -118,7 +113,7 @@ mod tests {
             let home = tempfile::tempdir().unwrap();
             let path = home.path().join("credentials.env");
             let key = NewKey { id: AccessKey(id), secret: Secret(secret) };
-            write(&path, &key, "http://127.0.0.1:3900", "us-east-1").unwrap();
+            write(&path, &key, "http://127.0.0.1:3900", "us-east-1", None).unwrap();
             let stored = read(&path).unwrap().unwrap();
             prop_assert_eq!((stored.id, stored.secret.0), (key.id, key.secret.0));
         }
@@ -133,7 +128,7 @@ mod tests {
             id: AccessKey("TK1".to_owned()),
             secret: Secret("hidden".to_owned()),
         };
-        write(&path, &key, "http://127.0.0.1:3900", "us-east-1").unwrap();
+        write(&path, &key, "http://127.0.0.1:3900", "us-east-1", None).unwrap();
         let stored = read(&path).unwrap().unwrap();
         assert_eq!((stored.id, stored.secret), (key.id, key.secret));
         let handwritten = "# mine\nexport AWS_ACCESS_KEY_ID=\"A\"\nAWS_SECRET_ACCESS_KEY = 'B' # new\n";

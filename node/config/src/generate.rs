@@ -205,7 +205,7 @@ fn write(
     write_cluster_secret(env, &secret)?;
     let credentials = dir.join(CREDENTIALS_FILE);
     let first = endpoints.first().map_or("", String::as_str);
-    credentials::write(&credentials, &random_key(env), first, ANY_REGION)?;
+    credentials::write(&credentials, &random_key(env), first, ANY_REGION, None)?;
     secret_file::write_public(&dir.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
     let k2v = all_addresses.iter().filter_map(|addresses| addresses.k2v);
     let k2v: Vec<String> = k2v.map(|address| format!("http://{address}\n")).collect();

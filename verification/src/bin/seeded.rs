@@ -15,5 +15,5 @@ fn main() -> ExitCode {
         let _ = writeln!(io::stderr(), "error: {error}");
         return ExitCode::from(2);
     }
-    trellis_cli::run()
+    trellis_cli::run(None)
 }

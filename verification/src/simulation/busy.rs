@@ -94,7 +94,7 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).expect("the key is valid")
 }
 
-fn first_page(prefix: &str) -> Query {
+pub(super) fn first_page(prefix: &str) -> Query {
     Query {
         prefix: prefix.to_owned(),
         delimiter: None,

@@ -60,7 +60,7 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
                 };
                 Some(key.clone())
             });
-            Sync::of_row_above(run.sources.clone(), key.unwrap_or_default(), *above)
+            Sync::of_row(run.sources.clone(), key.unwrap_or_default(), *above)
         }
         Some(_) | None => Sync::new(run.sources.clone()),
     };

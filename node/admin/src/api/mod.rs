@@ -122,12 +122,10 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "invitations"]) => invite(context, &parse_body(body)?),
         (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(context).await?)),
-        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage_request(context, parse_body(body)?)?)),
+        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(context, parse_body(body)?)?)),
         (Method::DELETE, ["v1", "layout", "staged"]) => Ok(to_json(&layout::revert(context)?)),
         (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(context).await?)),
-        (Method::POST, ["v1", "layout", "check"]) => {
-            Ok(to_json(&layout::check_requests(context, parse_body(body)?).await?))
-        }
+        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "layout", "adopt"]) => {
             Ok(to_json(&layout::adopt::adopt(context, parse_body(body)?).await?))

@@ -43,10 +43,8 @@ pub struct AdoptionReport {
     /// The IDs of the storage nodes that are offline.
     pub offline: Vec<String>,
     /// The failures that the cluster survives once the nodes have exchanged their data.
-    #[serde(default)]
     pub tolerance: Tolerance,
     /// With an erasure code or a witness: the risk of unreadable objects, and how to return to the backups.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

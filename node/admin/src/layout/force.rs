@@ -253,7 +253,7 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
             desired_replication_factor: desired,
             ..build_preview(context, &planner(context).count(draft).await)
         },
-        losses: Some(losses),
+        losses,
     };
     report.preview.coding.notes.extend(unrecoverable.warnings());
     report.preview.coding.notes.extend(unsynced_warning(context, &forced));

@@ -103,12 +103,7 @@ fn verify_proof(snapshot: &LayoutSnapshot, newest: &Layout) -> Placement {
 }
 
 /// Stages one change.
-pub fn stage(context: &AdminContext, change: Change) -> Result<StagedReport, AdminError> {
-    stage_request(context, ChangeRequest::Replicas(change))
-}
-
-/// Stages one change of any kind.
-pub(crate) fn stage_request(context: &AdminContext, mut change: ChangeRequest) -> Result<StagedReport, AdminError> {
+pub fn stage(context: &AdminContext, mut change: ChangeRequest) -> Result<StagedReport, AdminError> {
     let nodes = context.nodes();
     // A name that matches no node or several nodes is rejected below.
     change.resolve_nodes(|name| match find_nodes(&nodes, name)[..] {
@@ -206,12 +201,7 @@ async fn commit(context: &AdminContext, staged: &Staged, planned: &Planned) -> R
 }
 
 /// Previews changes without staging them, and fails if applying them would fail.
-pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Preview, AdminError> {
-    check_requests(context, changes.into_iter().map(ChangeRequest::Replicas).collect()).await
-}
-
-/// Like [`check`], for changes of any kind.
-pub(crate) async fn check_requests(context: &AdminContext, changes: Vec<ChangeRequest>) -> Result<Preview, AdminError> {
+pub async fn check(context: &AdminContext, changes: Vec<ChangeRequest>) -> Result<Preview, AdminError> {
     let staged = stage_separately(context, changes)?;
     require_election_quorum(context, newest(&context.layouts())?)?;
     let (planned, preview) = plan_staged(context, &staged).await?;

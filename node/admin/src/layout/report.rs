@@ -29,15 +29,12 @@ pub struct LayoutReport {
     /// The number of replicas of each partition.
     pub replication_factor: u8,
     /// The replication factor that later layouts approach as storage nodes are added.
-    #[serde(default)]
     pub desired_replication_factor: u8,
     /// The failures that the layout survives once its migration has finished, with the nodes that are connected now.
-    #[serde(default)]
     pub tolerance: Tolerance,
     /// The number of zones that the replicas of each partition span.
     pub zone_redundancy: Redundancy,
     /// The erasure code and the witness.
-    #[serde(default)]
     pub coding: CodingReport,
     /// The number of partitions.
     pub partitions: usize,
@@ -78,7 +75,7 @@ impl LayoutReport {
 
 /// The data that a node still has to copy for the current layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeMigration"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeMigration {
     /// The node ID.
     pub id: String,
@@ -160,7 +157,7 @@ impl Change {
 
 /// How a new layout treats nodes that have been offline for a long time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "OfflinePolicy"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum OfflinePolicy {
     /// Their data is assigned to other nodes.
@@ -183,7 +180,6 @@ pub struct StagedReport {
     #[serde(rename = "away")]
     pub offline: Option<OfflinePolicy>,
     /// The changes of the erasure code and of the witness.
-    #[serde(default)]
     pub shares: ShareChanges,
 }
 
@@ -223,16 +219,12 @@ pub struct Preview {
     /// The replication factor of the current layout.
     pub replication_factor_before: u8,
     /// The replication factor that later layouts will approach as storage nodes are added.
-    #[serde(default)]
     pub desired_replication_factor: u8,
     /// The reason why the replication factor is not raised, although there are enough storage nodes.
-    #[serde(default)]
     pub replication_warning: Option<String>,
     /// The failures that the new layout survives once its migration has finished, with the nodes that are connected now.
-    #[serde(default)]
     pub tolerance: Tolerance,
     /// The erasure code and the witness of the new layout.
-    #[serde(default)]
     pub coding: CodingReport,
     /// The zone redundancy of the new layout.
     pub zone_redundancy: Redundancy,
@@ -252,7 +244,6 @@ pub struct Preview {
     #[serde(rename = "room")]
     pub capacity_check: CapacityCheck,
     /// Whether the data to copy fits in the free disk space.
-    #[serde(default)]
     pub disk_space: DiskCheck,
     /// The number of partitions that cannot move until the current migration finishes.
     pub left: usize,
@@ -271,7 +262,6 @@ pub struct Preview {
     /// The partitions that no layout can currently migrate.
     pub stuck: Option<Stuck>,
     /// A warning if there are too few partitions for the storage nodes of the new layout.
-    #[serde(default)]
     pub partitions_warning: Option<String>,
 }
 
@@ -370,9 +360,8 @@ pub struct ForceReport {
     pub electors_left: usize,
     /// The forced layout.
     pub preview: Preview,
-    /// The effects on buckets. Older versions do not report them.
-    #[serde(default)]
-    pub losses: Option<Losses>,
+    /// The effects on buckets.
+    pub losses: Losses,
 }
 
 /// The nodes and partitions that were lost when a layout was forced.

@@ -34,7 +34,7 @@ pub struct Staged {
     /// How to treat nodes that have been offline for a long time. If `None`, their data is assigned to other nodes.
     #[serde(rename = "away")]
     pub offline: Option<OfflinePolicy>,
-    /// The changes of the erasure code and of the witness. An older version can read the file if there are none.
+    /// The changes of the erasure code and of the witness.
     #[serde(skip_serializing_if = "ShareChanges::is_empty")]
     pub shares: ShareChanges,
 }

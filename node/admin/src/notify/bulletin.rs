@@ -11,7 +11,7 @@ use trellis_env::CollectTree;
 use super::schedule::{Notice, Shared};
 use crate::status::context::AdminContext;
 use crate::status::peers::links::node_id;
-use crate::status::{LinkState, NodeRole, NodeStatus};
+use crate::status::{NodeRole, NodeStatus};
 
 /// The number of consecutive failed deliveries from which a destination is a problem itself.
 const FAILURES_MIN: u64 = 3;
@@ -30,15 +30,11 @@ pub(super) fn board(context: &AdminContext) -> &BulletinBoard {
     &context.coordinator().replica.repairs().bulletin
 }
 
-pub(super) fn is_reachable(node: &NodeStatus) -> bool {
-    matches!(node.state, LinkState::ThisNode | LinkState::Connected)
-}
-
 /// The bulletins of the reachable nodes of the layout, including this one, by node ID. With `reload`, the nodes also read
 /// the destinations again.
 pub(super) async fn collect(context: &AdminContext, reload: bool) -> BTreeMap<String, Bulletin> {
     let mut nodes = context.nodes();
-    nodes.retain(|node| node.role != NodeRole::None && is_reachable(node));
+    nodes.retain(|node| node.role != NodeRole::None && node.is_connected());
     let query = |node: NodeStatus| async move {
         let json = bulletin_of(context.coordinator(), node_id(&node)?, reload).await;
         Some((node.id, serde_json::from_slice::<Bulletin>(&json).ok()?))

@@ -13,7 +13,7 @@ use trellis_env::{CollectTree, Env, boxed, secret_file};
 use trellis_link::fanout;
 use trellis_locks::Mutex;
 
-use super::bulletin::{self, Bulletin, board, is_reachable};
+use super::bulletin::{self, Bulletin, board};
 use super::destinations::{self, Destination};
 use super::message::DestinationKind;
 use super::migrations::Migrations;
@@ -218,7 +218,7 @@ impl Worker {
             severity: problem.severity.name().to_owned(),
             node: problem.node,
             summary,
-            action: problem.action,
+            action: Some(problem.action),
         }
     }
 
@@ -313,7 +313,7 @@ fn notice_id(code: ProblemCode, node: &str, subject: &str) -> String {
 /// The IDs of the unreachable nodes of the layout.
 fn offline_members(nodes: &[NodeStatus]) -> BTreeSet<String> {
     let is_member = |node: &&NodeStatus| matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
-    let offline = nodes.iter().filter(is_member).filter(|node| !is_reachable(node));
+    let offline = nodes.iter().filter(is_member).filter(|node| !node.is_connected());
     offline.map(|node| node.id.clone()).collect_tree()
 }
 

@@ -19,7 +19,7 @@ use super::sizes::PartitionSizes;
 /// Whether the stored data fits in a layout, based on the latest counts. An uncounted row or block partition is assumed
 /// to have the average size of the counted partitions of its kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CapacityCheck"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CapacityCheck {
     /// The nodes whose capacity would be exceeded.
     pub too_small: Vec<CapacityShortfall>,
@@ -33,7 +33,7 @@ pub struct CapacityCheck {
 
 /// A node whose capacity would be exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CapacityShortfall"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CapacityShortfall {
     /// The node ID.
     pub id: NodeName,

@@ -67,13 +67,12 @@ pub struct BucketLoss {
     /// The estimated percentage of objects that are lost, or null if it is unknown.
     pub lost_percent: Option<u8>,
     /// The outcome for the K2V items in the bucket, or null if it has never had any.
-    #[serde(default)]
     pub items: Option<LossOutcome>,
 }
 
 /// The effect of a forced layout on a set of data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LossOutcome"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LossOutcome {
     /// All acknowledged writes are preserved.

@@ -37,7 +37,7 @@ pub struct PartitionSizes {
 
 /// The amount of data that a migration has to copy, based on recent counts of rows and blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MigrationSize"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MigrationSize {
     /// The data in the partitions that have been counted.
     pub counted: Amount,

@@ -21,38 +21,28 @@ pub struct BucketSummary {
     /// The bucket ID. A bucket that is deleted and created again gets a new ID.
     pub id: String,
     /// The name of the access key that owns the bucket.
-    #[serde(default)]
     pub owner_name: String,
     /// Whether any setting makes the bucket public.
-    #[serde(default)]
     pub is_public: bool,
     /// The settings that make the bucket public. Objects can also be public through their own ACLs.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "crate::schemas::PublicThrough"))]
     pub public_through: Vec<PublicThrough>,
     /// Whether the public access block overrides the permission for everyone, a public policy and the website.
-    #[serde(default)]
     pub blocks_public_access: bool,
     /// The additional names of the bucket.
-    #[serde(default)]
     pub aliases: Vec<String>,
     /// The permissions of access keys other than the owner.
-    #[serde(default)]
     pub rights: Vec<RightSummary>,
     /// The usage of the bucket. Null if it was not queried or no replica can report it.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "Option<crate::schemas::Usage>"))]
     pub usage: Option<Usage>,
     /// The quota of the bucket.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "crate::schemas::Quota"))]
     pub quota: Quota,
     /// The read modes of the bucket.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "crate::schemas::Consistency"))]
     pub consistency: Consistency,
     /// The configuration of a content-addressed bucket. Null for other buckets.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "Option<crate::schemas::ContentAddressing>"))]
     pub content_addressing: Option<ContentAddressing>,
 }

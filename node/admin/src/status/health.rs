@@ -74,9 +74,9 @@ pub enum RedundancyState {
 /// The data that is missing or unverified for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// The reason, limited to the values that all versions of Trellis recognise.
+    /// The closest reason from a fixed set of values.
     pub why: Reason,
-    /// The exact reason. The first version of Trellis does not report it.
+    /// The exact reason. Later versions may add values.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
     /// The number of affected nodes.

@@ -130,7 +130,7 @@ pub struct NodeWork {
 
 /// Whether a node reported its disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DiskReportState"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskReportState {
     /// The node reported its disks.
@@ -177,10 +177,8 @@ pub struct LayoutStatus {
     /// The number of partitions.
     pub partitions: usize,
     /// A warning if there are too few partitions for the storage nodes. It does not affect the verdict.
-    #[serde(default)]
     pub partitions_warning: Option<String>,
     /// The state of the migration to this layout.
-    #[serde(default)]
     pub transition: transition::Transition,
 }
 
@@ -203,7 +201,6 @@ pub struct NodeStatus {
     /// The host name of the node, once it is known.
     pub host: Option<String>,
     /// The display name: the zone, plus the host name if several nodes share the zone.
-    #[serde(default)]
     pub name: String,
     /// The address used to connect to the node. Null for the local node, and while the address is unknown.
     pub address: Option<String>,
@@ -219,12 +216,17 @@ pub struct NodeStatus {
     /// The reason why the node is not connected.
     pub problem: Option<String>,
     /// The cluster-wide setting in which the two nodes differ, if that prevents the connection.
-    #[serde(default)]
     pub differs: Option<ClusterSetting>,
     /// The ID of a different node that responds at this node's address. Only a prefix if that node is unknown.
-    #[serde(default)]
     #[serde(rename = "answered_by")]
     pub replied_by: Option<String>,
+}
+
+impl NodeStatus {
+    /// Whether the node is the local node or is connected to it.
+    pub fn is_connected(&self) -> bool {
+        matches!(self.state, LinkState::ThisNode | LinkState::Connected)
+    }
 }
 
 /// The role of a node in the layout.
@@ -298,14 +300,13 @@ pub struct StorageStatus {
     #[serde(rename = "taking")]
     pub write_admission: WriteAdmission,
     /// The reclaimable space, if there is any.
-    #[serde(default)]
     #[serde(rename = "returning")]
     pub reclaimable: Option<ReclaimableSpace>,
 }
 
 /// The space of deleted or overwritten data, which is reclaimed automatically.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReclaimableSpace"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReclaimableSpace {
     /// The estimated amount of reclaimable space.
     pub bytes: u64,
@@ -315,13 +316,10 @@ pub struct ReclaimableSpace {
     /// the reclaimable space is not enough.
     pub writes_in_s: Option<u64>,
     /// The part of `bytes` that waits for the timeout of its upload, until which the upload could still commit.
-    #[serde(default)]
     pub upload_timeout_bytes: u64,
     /// The part of `bytes` that waits for the grace period for downloads.
-    #[serde(default)]
     pub grace_bytes: u64,
     /// The part of `bytes` that waits for a quorum to confirm its deletion. The estimated times do not include that wait.
-    #[serde(default)]
     pub quorum_bytes: u64,
 }
 

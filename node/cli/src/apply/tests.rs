@@ -65,7 +65,7 @@ fn empty_cluster() -> CurrentState {
     let node = serde_json::json!({
         "id": role.id, "role": "storage", "no_role": null, "zone": role.zone, "capacity_bytes": 1_000_000, "tags": [],
         "host": "attic-pc", "address": null, "state": "this-node", "round_trip_ms": null, "last_heard_ms": null,
-        "connections_lost": 0, "problem": null,
+        "connections_lost": 0, "problem": null, "name": role.zone,
     });
     let layout = LayoutReport {
         coding: Default::default(),

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 
 use clap::Args;
-use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOutcome};
+use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOutcome, Losses};
 
 use super::show;
 use crate::CliResult;
@@ -111,7 +111,7 @@ fn format_result(report: &ForceReport, options: &str) -> String {
         report.preview.version,
         report.forced.epoch,
         format_forced(&report.forced, report.partitions),
-        format_losses(report),
+        format_losses(&report.losses),
     )
 }
 
@@ -123,15 +123,12 @@ fn format_effects(report: &ForceReport) -> String {
     format!(
         "{electors}\n{}{}",
         format_forced(&report.forced, report.partitions),
-        format_losses(report)
+        format_losses(&report.losses)
     )
 }
 
 /// Describes the losses of each bucket, worst first.
-fn format_losses(report: &ForceReport) -> String {
-    let Some(losses) = &report.losses else {
-        return String::new();
-    };
+fn format_losses(losses: &Losses) -> String {
     let mut buckets: Vec<&BucketLoss> = losses.buckets.iter().collect();
     buckets.sort_by_key(|bucket| Reverse((bucket.items.max(Some(bucket.objects)), bucket.lost_percent)));
     let row = |bucket: &&BucketLoss| [bucket.name.clone(), format_bucket_loss(bucket)];

@@ -289,7 +289,7 @@ impl DevCluster {
         let task_env = env.clone();
         let finish = async move { deferred.finish(&task_env, &store).await };
         env.spawner.spawn("first-start", Box::pin(finish));
-        credentials::write_with_ca_bundle(&self.credentials, &key, &self.endpoints[0], region, authority)?;
+        credentials::write(&self.credentials, &key, &self.endpoints[0], region, authority)?;
         // Scripts wait for the S3 endpoints, so they are written last.
         for (file, urls) in [
             (K2V_ENDPOINTS_FILE, &self.k2v_endpoints),

@@ -248,7 +248,7 @@ mod tests {
         json!({
             "id": id, "role": "storage", "no_role": null, "zone": "here", "capacity_bytes": 0, "tags": [], "host": null,
             "address": null, "state": state, "round_trip_ms": null, "last_heard_ms": null, "connections_lost": 0,
-            "problem": null, "differs": differs,
+            "problem": null, "differs": differs, "name": id,
         })
     }
 
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_reason_falls_back_to_one_of_the_first_release() {
+    fn unknown_exact_reason_falls_back_to_the_closest_one() {
         let read = |entry: serde_json::Value| serde_json::from_value::<NodeMissingData>(entry).unwrap();
         let mut entry = missing_entry("comparing", None, false);
         assert_eq!(read(entry.clone()).exact_reason(), Reason::Comparing);
@@ -311,7 +311,10 @@ mod tests {
             "overall": {"state": "healthy", "problems": []}, "serving": true, "disks": [], "work": [],
             "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
             "relayed_links": [], "former_owners": [], "joining": [],
-            "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4},
+            "layout": {
+                "version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4,
+                "transition": {"state": "done"},
+            },
             "nodes": nodes,
             "copies": {
                 "state": "lacking", "full_until_ms": null, "full_until_seconds_ago": null,

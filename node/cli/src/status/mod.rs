@@ -178,9 +178,7 @@ fn health(assessment: &Assessment) -> String {
         if problem.code != ProblemCode::Other {
             text += &format!(" [{}: {}]", problem.severity.name(), problem.code.name());
         }
-        if let Some(action) = &problem.action {
-            text += &format!("\n           {action}");
-        }
+        text += &format!("\n           {}", problem.action);
     }
     text
 }

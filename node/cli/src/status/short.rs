@@ -1,6 +1,6 @@
 //! The status on a terminal: the verdict, the problems, the tolerance and one table of nodes.
 
-use trellis_admin::{LinkState, NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, free_for_blocks};
+use trellis_admin::{NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, free_for_blocks};
 use trellis_cluster::Job;
 
 use super::{own_role, protection, state, unassigned_nodes, verdict, work};
@@ -13,9 +13,7 @@ const DETECTION_MAX_S: u64 = 60;
 pub(super) fn to_text(status: &Status, options: &str) -> String {
     let names = Names::of(&status.nodes);
     // A node without a role matters only while it is connected.
-    let is_shown = |node: &&NodeStatus| {
-        node.role != NodeRole::None || matches!(node.state, LinkState::ThisNode | LinkState::Connected)
-    };
+    let is_shown = |node: &&NodeStatus| node.role != NodeRole::None || node.is_connected();
     let rows = status.nodes.iter().filter(is_shown).map(|node| row(node, status));
     let listed = (status.overall.problems.iter()).map(|problem| with_duration(problem, status));
     format!(
@@ -42,7 +40,7 @@ fn problems(problems: &[Problem]) -> String {
     let mut text = String::new();
     for group in groups {
         text.extend(group.iter().map(|problem| format!("\n         - {}", problem.summary)));
-        text.extend(group[0].action.iter().map(|action| format!("\n           {action}")));
+        text += &format!("\n           {}", group[0].action);
     }
     text
 }

@@ -429,7 +429,7 @@ impl AddressBook {
 
 impl Contact {
     /// An entry that makes the cluster forget a node. It supersedes all entries up to `number`, with a large margin for
-    /// entries that have not arrived here. Nodes of any version treat it as a newer entry, forward it, and find no
+    /// entries that have not arrived here. Other nodes treat it as a newer entry, forward it, and find no
     /// address to dial.
     fn tombstone(name: NodeName, number: u64) -> Self {
         Contact {

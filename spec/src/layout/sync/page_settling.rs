@@ -56,11 +56,11 @@ impl<K: Ord + Clone> PageSettling<K> {
         self.rows.get(self.started_count).map(|(key, _)| key)
     }
 
-    /// Returns the key and the [sync](Sync::of_row_above) of the next row.
+    /// Returns the key and the [sync](Sync::of_row) of the next row.
     pub fn start_next<V: Value, R: Rules>(&mut self) -> Option<(K, Sync<K, V, R>)> {
         let (key, above) = self.rows.get(self.started_count)?.clone();
         self.started_count += 1;
-        Some((key.clone(), Sync::of_row_above(self.sources.clone(), key, above)))
+        Some((key.clone(), Sync::of_row(self.sources.clone(), key, above)))
     }
 
     /// Records the [result](Sync::settled_row) of a row's sync.
@@ -87,16 +87,11 @@ impl<K: Ord + Clone> PageSettling<K> {
 }
 
 impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
-    /// Like [`of_row_above`](Self::of_row_above), for a row without known promises.
-    pub fn of_row(sources: Sources, key: K) -> Self {
-        Self::of_row_above(sources, key, Stamp::ZERO)
-    }
-
     /// Creates a sync that only settles one row, under a ballot that exceeds `above`.
     ///
     /// After [`SyncInput::Start`], it ends with [`SyncStep::Done`], which announces no layout, or with
     /// [`SyncStep::Pull`] if the row was set aside.
-    pub fn of_row_above(sources: Sources, key: K, above: Stamp) -> Self {
+    pub fn of_row(sources: Sources, key: K, above: Stamp) -> Self {
         let page = Page {
             unsettled: Vec::new(),
             bound: None,

@@ -3,7 +3,6 @@
 //! Each key has one request in flight at most, so its expected state is known without a history checker.
 
 use std::fmt::{self, Display, Formatter};
-use std::ops::Bound;
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -14,14 +13,14 @@ use trellis_s3api::object::lock::{Bypass, Lock, Mode, Retention};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{ObjectInfo, ObjectKey, Timestamp};
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
-use trellis_s3api::store::listing::{Entry, PAGE_MAX_ENTRIES, Query, list_objects};
-use trellis_s3api::store::scan::UploadBound;
+use trellis_s3api::store::listing::{Entry, list_objects};
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
 use trellis_s3api::store::{GetObject, ObjectAddress, ObjectStore, Origin, PutObject};
 use trellis_store::ClusterStore;
 
 use super::Loss;
 use crate::simulation::World;
+use crate::simulation::busy::first_page;
 use crate::simulation::clients::session::{caller, download};
 use crate::simulation::cluster::Response;
 
@@ -98,15 +97,6 @@ where
     match world.cluster.send(node, None, |store| Box::pin(request(store))).await {
         Response::Received(result) => result.map_err(|error| format!("node {node} returns {error:?}")),
         Response::NotSent | Response::Crashed | Response::Abandoned => Err(format!("node {node} is down")),
-    }
-}
-
-fn first_page(prefix: &str) -> Query {
-    Query {
-        prefix: prefix.to_owned(),
-        delimiter: None,
-        from: UploadBound::Key(Bound::Unbounded),
-        limit: PAGE_MAX_ENTRIES,
     }
 }
 

@@ -104,8 +104,7 @@ impl Operator<'_> {
             }
         }
         let problems = self.diagnoses().await.into_iter().map(|diagnosis| diagnosis.problem);
-        let problems =
-            problems.map(|problem| format!("\n  {}: {}", problem.summary, problem.action.unwrap_or_default()));
+        let problems = problems.map(|problem| format!("\n  {}: {}", problem.summary, problem.action));
         let problems = String::from_iter(problems);
         Err(format!(
             "a migration stalls although the operator has followed the advice{problems}"

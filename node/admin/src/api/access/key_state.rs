@@ -31,10 +31,8 @@ pub struct KeyDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     /// The roles that the key can assume.
-    #[serde(default)]
     pub assumable_roles: Vec<KeyReport>,
     /// Describes each `Deny` in the key's policies that cannot match.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

@@ -51,7 +51,6 @@ pub struct Profile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_ms: Option<u64>,
     /// The URL of the S3 endpoint: the configured one, or else the address on which the node listens.
-    #[serde(default)]
     pub s3: String,
     /// The buckets that the access key may use.
     pub buckets: Vec<MyBucket>,

@@ -41,16 +41,12 @@ pub struct KeyPermission {
     /// Whether the bucket policy names the key.
     pub in_policy: bool,
     /// The name of the key or role, or its ID if it has none.
-    #[serde(default)]
     pub name: String,
     /// Whether this is a role.
-    #[serde(default)]
     pub role: bool,
     /// Whether the key is disabled, suspended, expired or deleted. `access` then shows what it could do otherwise.
-    #[serde(default)]
     pub inactive: bool,
     /// The effective access, from all grants, policies, groups and roles, and the bucket's ACL.
-    #[serde(default)]
     pub access: Vec<EffectiveAccess>,
 }
 
@@ -86,10 +82,8 @@ pub struct BucketAccess {
     pub bucket_creators: Vec<String>,
     /// The names of the keys and roles that can permanently delete versions that are not locked, or change a setting so
     /// that they are deleted. Null if the bucket has never had versioning.
-    #[serde(default)]
     pub history_destroyers: Option<Vec<String>>,
     /// Whether the ACLs of objects were searched, but not all of them, because the search timed out.
-    #[serde(default)]
     pub search_timed_out: bool,
 }
 

@@ -43,10 +43,8 @@ pub struct BucketDocuments {
     /// Whether the public access block rejects a public policy.
     pub rejects_public_policies: bool,
     /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
-    #[serde(default)]
     pub policy_warnings: Vec<String>,
     /// Whether the lifecycle rules are paused after a forced layout, until they are written again or confirmed.
-    #[serde(default)]
     pub lifecycle_paused: bool,
 }
 

@@ -59,10 +59,8 @@ pub struct ListedBucket {
     #[serde(flatten)]
     pub summary: BucketSummary,
     /// The objects of `usage`, by kind. Null while the replicas cannot report them.
-    #[serde(default)]
     pub counts: Option<ObjectCounts>,
     /// Whether the bucket uses full copies or the erasure code of the layout.
-    #[serde(default)]
     pub redundancy: BucketRedundancy,
 }
 
@@ -131,34 +129,25 @@ pub struct BucketReport {
     /// The access keys that the bucket policy names.
     pub policy_keys: Vec<NamedKey>,
     /// The objects that the website serves, or would serve if it were enabled.
-    #[serde(default)]
     #[cfg_attr(test, schemars(with = "crate::schemas::WebsiteScope"))]
     pub website_scope: WebsiteScope,
     #[serde(flatten)]
     pub versioning: BucketVersioning,
     /// Whether the bucket has several shards, or a move between shards is in progress.
-    #[serde(default)]
     pub is_sharded: bool,
     /// The URL at which this node serves the bucket's website while that is enabled. Null if the node serves no websites.
-    #[serde(default)]
     pub website_url: Option<String>,
     /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
-    #[serde(default)]
     pub policy_warnings: Vec<String>,
     /// The objects of `usage`, by kind. Null while the replicas cannot report them.
-    #[serde(default)]
     pub counts: Option<ObjectCounts>,
     /// The IDs of the access keys that were created for this bucket.
-    #[serde(default)]
     pub bucket_keys: Vec<String>,
     /// The IDs of the disabled access keys among the owner and the keys in `rights`.
-    #[serde(default)]
     pub disabled_keys: Vec<String>,
     /// Whether the bucket uses full copies or the erasure code of the layout.
-    #[serde(default)]
     pub redundancy: BucketRedundancy,
     /// The erasure code of the layout, such as `2+1`. If it is null, coded buckets are stored as full copies too.
-    #[serde(default)]
     pub erasure_code: Option<String>,
 }
 

@@ -34,7 +34,6 @@ pub struct VersioningReport {
     #[serde(flatten)]
     pub state: BucketVersioning,
     /// The statements of the policy that protect less than they appear to, such as a `Deny` without its version action.
-    #[serde(default)]
     pub policy_warnings: Vec<String>,
 }
 

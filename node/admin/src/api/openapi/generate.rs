@@ -102,7 +102,7 @@ impl Schemas {
         let settings = SchemaSettings::draft2020_12().with(|settings| {
             settings.definitions_path = "/components/schemas".into();
         });
-        // The defaults of response fields exist only so that the CLI can read the responses of older nodes.
+        // The default of a response field serves to read it back, for example from stored JSON. It means nothing to a client.
         let remove_defaults = RecursiveTransform(|schema: &mut Schema| {
             schema.remove("default");
         });

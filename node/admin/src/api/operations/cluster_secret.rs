@@ -46,7 +46,6 @@ pub struct RotationPreview {
     /// The number of partitions that would have no quorum among the members that are connected now.
     pub unavailable_partitions: u64,
     /// The quorums that would not return with the offline nodes. Its partitions are among `unavailable_partitions`.
-    #[serde(default)]
     pub quorum_loss: QuorumLoss,
 }
 
@@ -114,7 +113,6 @@ pub struct ClusterSecretReport {
     /// The IDs of the revoked nodes that still have a role.
     pub revoked_with_role: Vec<String>,
     /// The quorums that are permanently lost without the revoked nodes.
-    #[serde(default)]
     pub quorum_loss: QuorumLoss,
     /// The IDs of the nodes of active layouts that are not known to have switched. They still admit revoked nodes.
     pub not_switched: Vec<String>,

@@ -47,7 +47,6 @@ pub struct JoinProgress {
     /// The layout changes of the join.
     pub changes: Vec<Change>,
     /// The nodes that the join makes witnesses.
-    #[serde(default)]
     pub shares: ShareChanges,
     /// The effects of those changes, once they can be planned.
     pub preview: Option<Preview>,
@@ -238,7 +237,7 @@ async fn attempt(
     progress.shares = request.witnesses(&progress.changes);
     for change in &progress.changes {
         if let Change::Assign { node: id, .. } = change
-            && !nodes.iter().any(|node| node.id == *id && is_connected(node))
+            && !nodes.iter().any(|node| node.id == *id && node.is_connected())
         {
             return Ok(not_connected(id));
         }
@@ -262,7 +261,7 @@ async fn attempt(
     let offline = nodes
         .iter()
         .filter(stays)
-        .find(|node| node.role == NodeRole::Storage && !is_connected(node));
+        .find(|node| node.role == NodeRole::Storage && !node.is_connected());
     let blocked = if is_starting {
         JoinState::Waiting
     } else {
@@ -306,10 +305,6 @@ async fn attempt(
     }
     commit(context, &staged, &planned).await?;
     Ok((JoinState::Finished, String::new()))
-}
-
-fn is_connected(node: &NodeStatus) -> bool {
-    matches!(node.state, LinkState::Connected | LinkState::ThisNode)
 }
 
 fn not_connected(id: &str) -> (JoinState, String) {

@@ -25,7 +25,7 @@ fn remaining(request: &PendingJoin, fixture: &Fixture) -> Option<usize> {
     let status = |member: &Member| {
         let node = serde_json::json!({
             "id": NodeName::of(member), "role": "storage", "zone": member.zone, "capacity_bytes": TIB, "tags": [],
-            "state": "connected", "connections_lost": 0,
+            "state": "connected", "connections_lost": 0, "name": member.zone,
         });
         serde_json::from_value(node).unwrap()
     };

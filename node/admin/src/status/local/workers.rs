@@ -18,7 +18,6 @@ pub struct ListedWorker {
     pub report: WorkerReport,
     /// The reports of further jobs, by their names: `handover` and `conversion` under `migration`, and `usage-scan`
     /// under `collector`.
-    #[serde(default)]
     pub jobs: BTreeMap<String, WorkerReport>,
 }
 

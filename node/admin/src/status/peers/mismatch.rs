@@ -10,7 +10,7 @@ use crate::status::{LinkState, NodeRole, NodeStatus};
 
 /// A setting that must match on all nodes of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ClusterSetting"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterSetting {
     /// The contents of the file that `cluster_secret_file` names.
@@ -25,7 +25,7 @@ pub enum ClusterSetting {
 
 /// A setting in which this node differs from the other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SettingMismatch"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SettingMismatch {
     /// The setting that differs.
     pub what: ClusterSetting,
@@ -118,22 +118,10 @@ mod tests {
 
     fn node(state: LinkState, differs: Option<ClusterSetting>) -> NodeStatus {
         NodeStatus {
-            id: String::new(),
             role: NodeRole::Storage,
-            no_role: None,
-            zone: String::new(),
-            capacity_bytes: 0,
-            tags: Vec::new(),
-            name: String::new(),
-            host: None,
-            address: None,
             state,
-            round_trip_ms: None,
-            last_seen_ms: None,
-            connections_lost: 0,
-            problem: None,
             differs,
-            replied_by: None,
+            ..crate::encodings::node(&mut trellis_env::choices::Choices::from_bytes(Vec::new()))
         }
     }
 

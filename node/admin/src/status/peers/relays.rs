@@ -116,6 +116,7 @@ mod tests {
             let id = peer.to_string();
             let node = json!({
                 "id": id, "role": "storage", "zone": "", "capacity_bytes": 1, "tags": [], "state": "lost", "connections_lost": 1,
+                "name": "",
             });
             serde_json::from_value(node).unwrap()
         };

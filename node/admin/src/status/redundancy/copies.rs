@@ -34,7 +34,6 @@ pub struct CopiesStatus {
     /// The total number of row and block partitions.
     pub partitions: u64,
     /// The number of partitions whose replicas are all verified to be in sync.
-    #[serde(default)]
     #[serde(rename = "partitions_whole")]
     pub partitions_complete: u64,
     /// The number of partitions with fewer in-sync replicas than the replication factor.
@@ -68,15 +67,15 @@ pub enum CopiesState {
 
 /// The data that one node is missing for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeMissingData"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeMissingData {
     /// The node ID.
     pub id: String,
     /// The number of affected partitions.
     pub partitions: u64,
-    /// The reason, limited to the values that all versions of Trellis recognise.
+    /// The closest reason from a fixed set of values.
     pub why: Reason,
-    /// The exact reason. The first version of Trellis does not report it.
+    /// The exact reason. Later versions may add values.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
     /// The amount of missing data.
@@ -86,11 +85,9 @@ pub struct NodeMissingData {
     /// The nodes that the affected node cannot reach, if that is the cause.
     pub cannot_reach: Vec<String>,
     /// How long the affected node has been unreachable from this node. Null if it is reachable.
-    #[serde(default)]
     #[serde(rename = "away_seconds")]
     pub offline_seconds: Option<u64>,
     /// Whether the node has been offline long enough to be left out of the next layout.
-    #[serde(default)]
     #[serde(rename = "is_long_away")]
     pub is_long_offline: bool,
 }
@@ -109,7 +106,7 @@ pub struct PartitionCopies {
 
 /// The kind of data in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PartitionKind"))]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum PartitionKind {
     /// Rows: metadata and small objects.
@@ -124,9 +121,9 @@ pub enum PartitionKind {
 pub struct ReplicaCopies {
     /// The ID of the node that stores the replica.
     pub id: String,
-    /// The reason, limited to the values that all versions of Trellis recognise.
+    /// The closest reason from a fixed set of values.
     pub why: Reason,
-    /// The exact reason. The first version of Trellis does not report it.
+    /// The exact reason. Later versions may add values.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
     /// The amount of missing data.

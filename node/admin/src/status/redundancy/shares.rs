@@ -35,7 +35,6 @@ pub struct SharesStatus {
     /// The estimated size of those blocks, as full copies. It is 0 until they have been sampled.
     pub waiting_bytes: u64,
     /// Whether every replica has counted its waiting blocks under the same settings. Otherwise, more may be waiting.
-    #[serde(default)]
     pub is_counted: bool,
     /// The reasons why conversion is paused.
     pub paused: Vec<String>,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use trellis_cluster::{DiskContents, DiskReport, DiskState, Reason};
 use trellis_env::CollectTree;
 
-use crate::status::{DiskReportState, LinkState, Status};
+use crate::status::{DiskReportState, Status};
 
 /// The data that a write stores.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,8 +38,7 @@ pub(crate) fn write_outage(
 
 /// The IDs of the connected nodes that are not known to reject this data.
 fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
-    let connected =
-        (status.nodes.iter()).filter(|node| matches!(node.state, LinkState::ThisNode | LinkState::Connected));
+    let connected = (status.nodes.iter()).filter(|node| node.is_connected());
     let mut nodes: BTreeSet<&str> = connected.map(|node| node.id.as_str()).collect_tree();
     let mut has_disk_report = BTreeSet::new();
     for node in status

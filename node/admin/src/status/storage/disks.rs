@@ -178,11 +178,6 @@ pub(crate) fn write_admission(rows: &DiskRows, free_bytes: Option<u64>) -> Write
 }
 
 impl Disks {
-    /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not probe them.
-    pub fn into_probe(self, env: &Env) -> DiskProbe {
-        DiskMonitor::new(env, self).reporter()
-    }
-
     /// Measures the disks. This blocks on the file systems.
     fn measure(&self) -> Vec<DiskReport> {
         let space = space(&self.data);

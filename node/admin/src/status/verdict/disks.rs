@@ -54,7 +54,7 @@ pub(super) fn adapt_to_witness(diagnoses: &mut Vec<Diagnosis>, witness: &str) {
         if is_on_witness(problem) && matches!(problem.code, ProblemCode::DiskFull | ProblemCode::DiskFilling) {
             let action = "the witness deletes its blocks once both storage sites are in sync; until then, or if metadata \
                           fills the disk, give it more space";
-            problem.action = Some(action.to_owned());
+            problem.action = action.to_owned();
         }
     }
 }

@@ -35,10 +35,6 @@ pub(super) fn diagnose(status: &Status, facts: &Facts) -> Vec<Diagnosis> {
     outage.into_iter().chain(relays).chain(others).collect()
 }
 
-pub(super) fn is_connected(node: &NodeStatus) -> bool {
-    matches!(node.state, LinkState::ThisNode | LinkState::Connected)
-}
-
 fn relay_problem(status: &Status, lost: &LostRelay) -> Diagnosis {
     let relay = label(status, &lost.relay);
     let peers = match lost.cut_off.len() {
@@ -88,8 +84,9 @@ fn outage(status: &Status, facts: &Facts) -> Option<Diagnosis> {
 
 /// A problem of a node that reaches no other. All of them have the same step, which also names the nodes to start.
 fn isolation(status: &Status, facts: &Facts, code: ProblemCode, summary: &str) -> Diagnosis {
-    let is_needed =
-        |node: &&NodeStatus| node.role == NodeRole::Storage && !is_connected(node) && !facts.revoked.contains(&node.id);
+    let is_needed = |node: &&NodeStatus| {
+        node.role == NodeRole::Storage && !node.is_connected() && !facts.revoked.contains(&node.id)
+    };
     let mut ids = Vec::from_iter(status.nodes.iter().filter(is_needed).map(|node| node.id.clone()));
     ids.sort_by_key(|id| !facts.system_replicas.contains(id));
     let step = NextStep::CheckOwnConnection;
@@ -110,20 +107,20 @@ fn is_isolated(status: &Status, facts: &Facts) -> bool {
         node.role != NodeRole::None && node.state != LinkState::ThisNode && !facts.revoked.contains(&node.id)
     };
     let mut others = status.nodes.iter().filter(may_connect).peekable();
-    let is_silent = |node: &NodeStatus| !is_connected(node) && node.differs.is_none() && node.replied_by.is_none();
+    let is_silent = |node: &NodeStatus| !node.is_connected() && node.differs.is_none() && node.replied_by.is_none();
     others.peek().is_some() && others.all(is_silent) && !can_change_layout(status)
 }
 
 /// Whether a majority of the storage nodes is connected.
 fn can_change_layout(status: &Status) -> bool {
     let storage = status.nodes.iter().filter(|node| node.role == NodeRole::Storage);
-    2 * storage.clone().filter(|node| is_connected(node)).count() > storage.count()
+    2 * storage.clone().filter(|node| node.is_connected()).count() > storage.count()
 }
 
 fn node_problem(status: &Status, facts: &Facts, node: &NodeStatus) -> Option<Diagnosis> {
     let summary = |state: &str| format!("{} {state}", label(status, &node.id));
     let unreachable = |state, step| Diagnosis::new(ProblemCode::NodeUnreachable, summary(state), step);
-    let diagnosis = match (node.role, is_connected(node), node.differs) {
+    let diagnosis = match (node.role, node.is_connected(), node.differs) {
         (NodeRole::Storage | NodeRole::Gateway, false, _) if facts.revoked.contains(&node.id) => {
             unreachable("is revoked", NextStep::ReplaceNode)
         }

@@ -19,7 +19,7 @@ pub struct Problem {
     /// A description of the problem.
     pub summary: String,
     /// The next step for the operator.
-    pub action: Option<String>,
+    pub action: String,
 }
 
 /// How urgent a problem is.
@@ -220,7 +220,7 @@ impl Problem {
             node: None,
             subject: None,
             summary: summary.into(),
-            action: Some(action.into()),
+            action: action.into(),
         }
     }
 
@@ -240,8 +240,7 @@ impl Problem {
 
     /// The summary and the next step as one message, for the log and the `warnings` field of the status.
     pub(crate) fn message(&self) -> String {
-        let action = self.action.as_deref().unwrap_or_default();
-        let mut chars = action.chars();
+        let mut chars = self.action.chars();
         let initial = chars.next().map(|initial| initial.to_ascii_uppercase());
         format!("{}. {}{}", self.summary, String::from_iter(initial), chars.as_str())
     }

@@ -5,7 +5,6 @@
 use trellis_cluster::Reason;
 
 use super::next_step::{Diagnosis, NextStep};
-use super::nodes::is_connected;
 use super::problem::{Problem, ProblemCode, Severity};
 use super::{Facts, INSPECT_NODE, label, labels};
 use crate::size::binary_size;
@@ -53,7 +52,7 @@ fn is_explained(status: &Status, missing_data: &NodeMissingData, earlier: &[Diag
         problems.any(|problem| problem.code == code && problem.node.as_ref() == Some(id))
     };
     // Every disconnected member is reported, either itself or by its relay.
-    let is_disconnected = |id: &String| status.nodes.iter().any(|node| node.id == *id && !is_connected(node));
+    let is_disconnected = |id: &String| status.nodes.iter().any(|node| node.id == *id && !node.is_connected());
     match missing_data.exact_reason() {
         Reason::Offline => is_disconnected(id),
         Reason::DiskStalled => has_problem(ProblemCode::DiskStalled),

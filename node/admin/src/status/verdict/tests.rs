@@ -22,6 +22,7 @@ fn healthy() -> Status {
     let node = |id: &str, state: &str| {
         json!({
             "id": id, "role": "storage", "zone": id, "capacity_bytes": 1, "tags": [], "state": state, "connections_lost": 0,
+            "name": id,
         })
     };
     let disks = |id: &str| {
@@ -36,11 +37,14 @@ fn healthy() -> Status {
         "overall": {"state": "healthy", "problems": []}, "serving": true, "work": [],
         "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
         "relayed_links": [], "former_owners": [], "joining": [],
-        "layout": {"version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1},
+        "layout": {
+            "version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1,
+            "transition": {"state": "done"},
+        },
         "nodes": [node("a", "this-node"), node("b", "connected"), node("c", "connected")],
         "disks": [disks("a"), disks("b"), disks("c")],
         "copies": {
-            "state": "full", "partitions": 2, "partitions_below": 0, "partitions_outdated": 0, "worst_missing": 0,
+            "state": "full", "partitions": 2, "partitions_whole": 2, "partitions_below": 0, "partitions_outdated": 0, "worst_missing": 0,
             "missing": missing(), "lacks": [], "below": [], "nodes": [],
         },
         "storage": {
@@ -56,7 +60,7 @@ fn set_missing_data(status: &mut Status, missing_data: &[(&str, Reason)]) {
     let entry = |(id, reason): &(&str, Reason)| {
         json!({
             "id": id, "partitions": 2, "why": reason.for_first_release(), "reason": reason, "missing": missing(),
-            "cannot_reach": [],
+            "cannot_reach": [], "is_long_away": false,
         })
     };
     let entries: Vec<Value> = missing_data.iter().map(entry).collect();
@@ -280,7 +284,7 @@ fn one_replica_on_several_disks_is_described_but_healthy() {
 
 #[test]
 fn problem_of_a_later_version_keeps_its_severity() {
-    let later = json!({"code": "new", "severity": "error", "kind": "new", "summary": ""});
+    let later = json!({"code": "new", "severity": "error", "kind": "new", "summary": "", "action": ""});
     let problem: Problem = serde_json::from_value(later).unwrap();
     assert_eq!((problem.code, problem.severity), (ProblemCode::Other, Severity::Error));
 }
@@ -310,7 +314,7 @@ proptest! {
         status.copies = generated.copies;
         status.health.state = generated.health.state;
         for problem in Assessment::evaluate(&status, Facts::default()).problems {
-            let action = problem.action.unwrap();
+            let action = problem.action;
             let is_harmful = action.contains("layout force") || action.contains("layout remove");
             prop_assert!(!is_harmful && !action.contains(". "), "{action}");
         }

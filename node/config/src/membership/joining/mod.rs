@@ -48,8 +48,7 @@ pub struct Newcomer {
     pub capacity_bytes: u64,
 }
 
-/// Precedes the zone of a witness. Older versions would drop a separate field, and make the machine a storage node. They
-/// pass on this prefix, and reject it as the name of a zone.
+/// Precedes the zone of a witness. It is part of the messages between nodes, and no valid zone starts with it.
 const WITNESS_PREFIX: &str = "\0witness in ";
 
 impl Newcomer {
@@ -86,8 +85,7 @@ pub struct Welcome {
     pub cluster_secret: String,
     /// The cluster's `[initial_layout]` table, as TOML.
     pub initial_layout: String,
-    /// The region that requests are signed for. It is never `*`, which earlier releases would take for a name; the shared
-    /// settings have the configured value.
+    /// The region that requests are signed for. It is never `*`; the shared settings have the configured value.
     pub region: String,
     /// The inviting node.
     pub host: NodeName,

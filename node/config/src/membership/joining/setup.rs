@@ -252,7 +252,7 @@ pub fn create_cluster(
     let generates_key = is_new && !options.variables.is_set(ACCESS_KEY_ID);
     if generates_key {
         let credentials = installation.sibling_path(CREDENTIALS_FILE);
-        credentials::write(&credentials, &random_key(env), &installation.endpoint(), region)?;
+        credentials::write(&credentials, &random_key(env), &installation.endpoint(), region, None)?;
         installation.transfer_ownership(&credentials)?;
     }
     let stored = read_text(&installation.data).filter(|_| !is_new);

@@ -100,7 +100,7 @@ function Nodes({ layout, status, open }) {
             ${node.round_trip_ms !== null && html` <span class="hint">${node.round_trip_ms.toFixed(1)} ms</span>`}
             ${relayedLinks(node).map((text) => html`<div class="hint" key=${text}><${Name} text=${text} /></div>`)}
           </td>
-          <td data-label="Capacity">${offers(node, layout.coding?.witness)}${staged.has(node.id) && html` <span class="tag warning">change staged</span>`}</td>
+          <td data-label="Capacity">${offers(node, layout.coding.witness)}${staged.has(node.id) && html` <span class="tag warning">change staged</span>`}</td>
           <td data-label="Disks" class="disks">${(disks.get(node.id) ?? []).map((disk) => html`<${DiskLine} key=${disk.folder} disk=${disk} />`)}</td>
           <td class="actions">
             ${
@@ -153,7 +153,7 @@ const Applied = ({ layout, open }) => html`<section class="card">
   <${CodingNotes} coding=${layout.coding} />
   <${Migration} layout=${layout} />
   <button type="button" onClick=${() => open({ copies: true })}>Edit replication…</button>${" "}
-  ${!layout.coding?.witness && html`<button type="button" onClick=${() => open({ code: true })}>Erasure code…</button>`}
+  ${!layout.coding.witness && html`<button type="button" onClick=${() => open({ code: true })}>Erasure code…</button>`}
 </section>`;
 
 /** The progress of the data migration to the current layout. @param {{ layout: Layout }} props */
@@ -275,7 +275,7 @@ const CommandDialog = ({ command, onClose }) =>
 /** @param {{ node: Node, layout: Layout, stage: Stage, onClose: () => void }} props */
 function RoleDialog({ node, layout, stage, onClose }) {
   const offered = node.capacity_bytes ? bytes(node.capacity_bytes) : "";
-  const wasWitness = layout.staged.shares?.witnesses[node.id] ?? layout.coding?.witness === node.id;
+  const wasWitness = layout.staged.shares.witnesses[node.id] ?? layout.coding.witness === node.id;
   const assign = async (/** @type {FormData} */ form) => {
     const written = String(form.get("capacity"));
     const capacity = parseBytes(written);

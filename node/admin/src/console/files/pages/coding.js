@@ -69,7 +69,7 @@ export const describeStagedShares = (shares, name) => [
 /** @param {{ layout: import("./cluster.js").Layout, stage: import("./cluster.js").Stage, onClose: () => void }} props */
 export function CodeDialog({ layout, stage, onClose }) {
   const { shares } = layout.staged;
-  const current = shares?.erasure_code ?? layout.coding?.erasure_code ?? "none";
+  const current = shares?.erasure_code ?? layout.coding.erasure_code ?? "none";
   const save = (/** @type {FormData} */ form) =>
     stage({ change: "shares", erasure_code: form.get("code"), allow_zone_loss: form.has("zone-loss") });
   return html`<${FormDialog} title="Erasure code" button="Stage" save=${save} onClose=${onClose}>

@@ -173,7 +173,7 @@ function Replication({ status: { copies, layout, shares } }) {
 
 /** How many bytes of objects fit until the disks of the first node are full. @param {Status} status @param {Layout} layout */
 function diskLimit(status, layout) {
-  const storage = layout.roles.filter(({ id }) => id !== layout.coding?.witness);
+  const storage = layout.roles.filter(({ id }) => id !== layout.coding.witness);
   const limits = storage.map(({ id, partitions }) => {
     const disks = status.disks.find((node) => node.id === id)?.disks ?? [];
     const blocks = disks.filter(({ holds }) => holds === "blocks");
@@ -196,7 +196,7 @@ function Capacity({ status, layout, usage }) {
     </section>`;
   }
   // The capacity is stated for full copies. With a code k+m, a replica stores 1/k of a coded object.
-  const k = Number.parseInt(layout.coding?.erasure_code ?? "1", 10);
+  const k = Number.parseInt(layout.coding.erasure_code ?? "1", 10);
   const used = usage.bytes - usage.codedBytes + Math.ceil(usage.codedBytes / k);
   const [unused, limit] = [Math.max(0, usable - used), diskLimit(status, layout)];
   const available = Math.min(unused, limit);
