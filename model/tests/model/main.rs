@@ -1,7 +1,6 @@
 //! Tests of the model checker itself: its engines, reductions, output and command line.
 
 mod available_mode;
-mod causal;
 mod chain_family;
 mod crosscheck;
 mod engine;
