@@ -245,9 +245,8 @@ fn upgrade_line(older_nodes: &[String]) -> String {
 /// The remaining work of the migration to the newest layout.
 fn migration_summary(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
     let remaining = match &layout.transition {
-        // The first release reports only the layout versions, and not the state of the transition.
-        Transition::Done if layout.oldest_active == layout.version => return String::new(),
-        Transition::Done | Transition::Moving => format!("migrating from layout {}", layout.oldest_active),
+        Transition::Done => return String::new(),
+        Transition::Moving => format!("migrating from layout {}", layout.oldest_active),
         // `shares` counts the rows and the blocks of a partition replica separately, so it is twice the number of
         // replicas.
         Transition::Copying { shares } => {
