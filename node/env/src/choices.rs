@@ -9,7 +9,8 @@
 //! their structure. Their values must be built by hand from generated parts, with [`Choices::one_of`] for variants. A
 //! skipped field always has its default value.
 
-pub mod reader;
+pub mod access;
+mod reader;
 
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,11 +1,12 @@
 //! The `Deserializer` implementation of [`Choices`], which generates each number, sequence and variant that `serde`
 //! requests.
 
-use serde::de::value::{Error, U32Deserializer};
-use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde::de::value::Error;
+use serde::de::{Deserializer, Error as _, Visitor};
 use serde::forward_to_deserialize_any;
 
 use super::Choices;
+use super::access::{Elements, Variant};
 
 impl<'de> Deserializer<'de> for &mut Choices {
     type Error = Error;
@@ -59,25 +60,16 @@ impl<'de> Deserializer<'de> for &mut Choices {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let remaining = self.length();
-        visitor.visit_seq(Elements {
-            choices: self,
-            remaining,
-        })
+        visitor.visit_seq(Elements::new(self, remaining))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let remaining = self.length();
-        visitor.visit_map(Elements {
-            choices: self,
-            remaining,
-        })
+        visitor.visit_map(Elements::new(self, remaining))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, remaining: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Elements {
-            choices: self,
-            remaining,
-        })
+        visitor.visit_seq(Elements::new(self, remaining))
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -106,74 +98,12 @@ impl<'de> Deserializer<'de> for &mut Choices {
     ) -> Result<V::Value, Error> {
         let variant = self.below(variants.len());
         self.generated.entry(variants).or_default().insert(variant);
-        visitor.visit_enum(ChosenVariant { choices: self, variant })
+        visitor.visit_enum(Variant {
+            generator: self,
+            name: variants[variant],
+            index: variant,
+        })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit unit_struct identifier ignored_any }
-}
-
-/// The remaining elements of a sequence or map.
-struct Elements<'c> {
-    choices: &'c mut Choices,
-    remaining: usize,
-}
-
-impl<'de> SeqAccess<'de> for Elements<'_> {
-    type Error = Error;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(remaining) = self.remaining.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.remaining = remaining;
-        seed.deserialize(&mut *self.choices).map(Some)
-    }
-}
-
-impl<'de> MapAccess<'de> for Elements<'_> {
-    type Error = Error;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.next_element_seed(seed)
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.choices)
-    }
-}
-
-/// The chosen variant of an enum.
-struct ChosenVariant<'c> {
-    choices: &'c mut Choices,
-    variant: usize,
-}
-
-impl<'de, 'c> EnumAccess<'de> for ChosenVariant<'c> {
-    type Error = Error;
-    type Variant = &'c mut Choices;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), Error> {
-        let variant = seed.deserialize(U32Deserializer::new(self.variant as u32))?;
-        Ok((variant, self.choices))
-    }
-}
-
-impl<'de> VariantAccess<'de> for &mut Choices {
-    type Error = Error;
-
-    fn unit_variant(self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        self.deserialize_tuple(length, visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
-        self.deserialize_tuple(fields.len(), visitor)
-    }
 }

@@ -6,11 +6,10 @@
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::value::{Error, U32Deserializer};
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
-};
+use serde::de::value::Error;
+use serde::de::{DeserializeOwned, Deserializer, Visitor};
 use serde::forward_to_deserialize_any;
+use trellis_env::choices::access::{Elements, Variant};
 
 /// The number of values to try for each type, which reaches the variants of deeply nested enums.
 const ATTEMPTS: usize = 3_000;
@@ -82,13 +81,6 @@ impl Sampler {
             Style::SmallNumbers => 1,
         }
     }
-
-    fn elements(&mut self, remaining: usize) -> Elements<'_> {
-        Elements {
-            sampler: self,
-            remaining,
-        }
-    }
 }
 
 impl<'de> Deserializer<'de> for &mut Sampler {
@@ -147,15 +139,15 @@ impl<'de> Deserializer<'de> for &mut Sampler {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.elements(1))
+        visitor.visit_seq(Elements::new(self, 1))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(self.elements(1))
+        visitor.visit_map(Elements::new(self, 1))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.elements(length))
+        visitor.visit_seq(Elements::new(self, length))
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -194,78 +186,11 @@ impl<'de> Deserializer<'de> for &mut Sampler {
         *turn += 1;
         self.chosen.insert((self.is_json, full_name, index));
         visitor.visit_enum(Variant {
-            sampler: self,
+            generator: self,
             name: variants[index],
             index,
         })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit_struct identifier ignored_any }
-}
-
-/// The remaining elements of a sequence or map.
-struct Elements<'s> {
-    sampler: &'s mut Sampler,
-    remaining: usize,
-}
-
-impl<'de> SeqAccess<'de> for Elements<'_> {
-    type Error = Error;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(remaining) = self.remaining.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.remaining = remaining;
-        seed.deserialize(&mut *self.sampler).map(Some)
-    }
-}
-
-impl<'de> MapAccess<'de> for Elements<'_> {
-    type Error = Error;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.next_element_seed(seed)
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.sampler)
-    }
-}
-
-/// The chosen variant of an enum.
-struct Variant<'s> {
-    sampler: &'s mut Sampler,
-    name: &'static str,
-    index: usize,
-}
-
-impl<'de> EnumAccess<'de> for Variant<'_> {
-    type Error = Error;
-    type Variant = Self;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let variant = seed.deserialize(U32Deserializer::<Error>::new(self.index as u32))?;
-        Ok((variant, self))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Variant<'_> {
-    type Error = Error;
-
-    fn unit_variant(self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.sampler)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        self.sampler.deserialize_tuple(length, visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
-        self.sampler.deserialize_struct(self.name, fields, visitor)
-    }
 }
