@@ -172,7 +172,7 @@ impl Identity {
     ) -> Result<String, IdentityError> {
         let admission = self.admit(provider, claims, role, None, &[]).await?;
         let name = &admission.role.name;
-        match self.store().key_uncached(&admission.session.parent).await? {
+        match self.store().access_keys.key_uncached(&admission.session.parent).await? {
             Some(_) => Ok(format!(
                 "role {name}: {} of the trust policy allows the request",
                 admission.statement

@@ -259,7 +259,7 @@ impl Identity {
         check_role_name(&request.name).map_err(IdentityError::Invalid)?;
         let max_duration_s = request.max_duration_s.unwrap_or(DURATION_DEFAULT_S);
         check_max_duration(max_duration_s).map_err(IdentityError::Invalid)?;
-        let keys = self.store().list_keys().await?;
+        let keys = self.store().access_keys.list_keys().await?;
         if let Some(key) = keys
             .iter()
             .find(|key| key.id == request.name || key.has_global_name(&request.name))
@@ -296,7 +296,10 @@ impl Identity {
         let role = self.role(name).await?;
         (change.max_duration_s.map_or(Ok(()), check_max_duration)).map_err(IdentityError::Invalid)?;
         let trusted_keys = match &change.trust_policy {
-            Some(text) => Some(resolve_trusted_keys(text, &self.store().list_keys().await?)?),
+            Some(text) => Some(resolve_trusted_keys(
+                text,
+                &self.store().access_keys.list_keys().await?,
+            )?),
             None => None,
         };
         let apply = |stored: &mut StoredRole| {
@@ -323,14 +326,14 @@ impl Identity {
     /// Ends all sessions of a role. Callers that the role trusts can start new ones.
     pub async fn revoke_role(&self, name: &str) -> Result<Role, IdentityError> {
         let role = self.role(name).await?;
-        self.store().rotate_key(&role.id).await?;
+        self.store().access_keys.rotate_key(&role.id).await?;
         Ok(role)
     }
 
     /// Deletes a role that owns no bucket, which ends its sessions.
     pub async fn delete_role(&self, name: &str) -> Result<(), IdentityError> {
         let role = self.role(name).await?;
-        Ok(self.store().delete_key(&role.id).await?)
+        Ok(self.store().access_keys.delete_key(&role.id).await?)
     }
 
     /// The role that a request for a session names, by its ARN or its name.
@@ -397,7 +400,7 @@ impl Identity {
             result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
         }
         authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::Denied)?;
-        let key = self.store().key_uncached(key).await?;
+        let key = self.store().access_keys.key_uncached(key).await?;
         if key.is_none_or(|key| key.parent.is_some()) {
             let reason = "a key that a bucket owner has created is limited to that bucket, and cannot assume a role";
             return Err(IdentityError::Denied(reason.to_owned()));

@@ -99,7 +99,7 @@ pub use workers::upload_expiry::UnfinishedUploads;
 pub struct ClusterStore {
     pub coordinator: Arc<Coordinator>,
     pub buckets: Arc<Buckets>,
-    access_keys: Arc<AccessKeys>,
+    pub access_keys: Arc<AccessKeys>,
     sessions: Arc<SessionCaches>,
     pub encryption_keys: Arc<EncryptionKeys>,
     notifier: Arc<Notifier>,

@@ -7,9 +7,8 @@
 //!
 //! Every store provides a key ring, assigns a stream ID to each part
 //! ([`encrypt_part`](crate::store::multipart::encrypt_part)), reuses stored bytes for a copy only if both objects have
-//! the same key ([`CopyObject::key`](crate::store::CopyObject::key)), and writes no object whose key was deleted
-//! ([`check_key_exists`]). The rest depends on the [`Scheme`]. New objects and uploads get [`Scheme::Gcm`], but
-//! stored ones can have either:
+//! the same key ([`CopyObject::key`](crate::store::CopyObject::key)), and writes no object whose key was deleted. The
+//! rest depends on the [`Scheme`]. New objects and uploads get [`Scheme::Gcm`], but stored ones can have either:
 //!
 //! * With [`Scheme::Ctr`], the store decrypts with [`BodyKey::decrypt`].
 //! * With [`Scheme::Gcm`], it assigns a stream ID to each object ([`Body::set_stream`](crate::body::Body::set_stream))
@@ -31,7 +30,7 @@ pub(crate) use cipher::Encryption;
 pub use cipher::{BodyKey, Scheme, SecretKey, Stream};
 pub use customer::CustomerKey;
 pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, response_headers};
-pub use seal::{Method, Seal, UnsealError, check_key_exists, is_authenticated, is_encrypted};
+pub use seal::{Method, Seal, UnsealError, is_authenticated, is_encrypted};
 
 use async_trait::async_trait;
 

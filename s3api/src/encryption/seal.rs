@@ -350,25 +350,6 @@ pub fn is_authenticated(internal_metadata: &BTreeMap<String, String>) -> bool {
         .is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
 }
 
-/// Checks that an object with this internal metadata will be readable: its named key must not have been deleted since
-/// the upload started. A store calls this each time it writes the metadata of an object.
-pub async fn check_key_exists(
-    ring: &dyn KeyRing,
-    internal_metadata: &BTreeMap<String, String>,
-) -> Result<(), UnsealError> {
-    let Some(seal) = Seal::from_internal_metadata(internal_metadata)? else {
-        return Ok(());
-    };
-    if let Method::Named { id, .. } = &seal.method {
-        let name = key_name(id);
-        let newest = ring.cluster_key(name, None).await?;
-        newest.ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?;
-        // The key may have been deleted and created again under the same name.
-        seal.open(ring, None).await?;
-    }
-    Ok(())
-}
-
 /// The response headers that describe an object's encryption.
 pub(crate) fn response_headers(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
     RESPONSE_HEADERS

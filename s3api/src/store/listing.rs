@@ -9,16 +9,13 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::ObjectStore;
-use super::scan::{ListedObject, Page, Scan, UploadBound, UploadId, UploadInfo, UploadScan};
+use super::scan::{ListedObject, Page, Scan, UploadBound, UploadInfo, UploadScan};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::http::connection::now;
 
 /// The maximum number of entries on a page.
 pub const PAGE_MAX_ENTRIES: usize = 1000;
-/// The maximum limit of a scan: a full page, plus one entry to detect truncation. If a store can return this many
-/// entries at once, a page without common prefixes needs only one scan.
-pub const SCAN_MAX_ENTRIES: usize = PAGE_MAX_ENTRIES + 1;
 
 /// A server stops filling a page after this time, and returns it truncated.
 const PAGE_TIME: Duration = Duration::from_secs(2);
@@ -325,11 +322,6 @@ impl Listed for UploadInfo {
     fn key(&self) -> &str {
         self.key.as_str()
     }
-}
-
-/// The position of an upload in a listing.
-pub fn upload_position(upload: &UploadInfo) -> (String, UploadId) {
-    (upload.key.as_str().to_owned(), upload.id.clone())
 }
 
 /// The smallest string that sorts after all strings that start with `prefix`, or `None` if there is none.

@@ -227,11 +227,11 @@ impl Round<'_> {
                 self.create_bucket(node, &successor).await;
             }
             Revocation::DeleteKey => {
-                let change = async move |store: ClusterStore| store.delete_key(&user).await.is_ok();
+                let change = async move |store: ClusterStore| store.access_keys.delete_key(&user).await.is_ok();
                 self.require_change(node, change).await;
             }
             Revocation::RotateKey => {
-                let change = async move |store: ClusterStore| store.rotate_key(&user).await.is_ok();
+                let change = async move |store: ClusterStore| store.access_keys.rotate_key(&user).await.is_ok();
                 self.require_change(node, change).await;
             }
             Revocation::EmptyGroup => {

@@ -167,7 +167,7 @@ impl Client {
         store.change_attachments(member.id.as_str(), &join).await.unwrap();
         let session = Session::new(member.id.clone(), String::new(), Source::Parent);
         let session = store.issue_key_session(session, 43_200, &member.secret).await.unwrap();
-        store.create_encryption_key("office").await.unwrap();
+        store.encryption_keys.create("office").await.unwrap();
         let session_credentials = Credentials {
             access_key_id: session.key.0,
             secret_access_key: session.secret.0,
@@ -214,7 +214,7 @@ impl Client {
             objects: Some(1000),
             bytes: Some(1 << 40),
         };
-        self.store.set_quota(&bucket, &quota).await.unwrap();
+        self.store.buckets.set_quota(&bucket, &quota).await.unwrap();
     }
 
     async fn send(&self, request: Request) -> Reply {

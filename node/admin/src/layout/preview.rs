@@ -150,7 +150,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
 async fn recoded_buckets_note(context: &AdminContext) -> Option<String> {
     let buckets = match context.stuck() {
         Some(_) => None,
-        None => context.store().coded_buckets().await.ok(),
+        None => context.store().buckets.coded_buckets().await.ok(),
     };
     let names = match buckets {
         Some(buckets) if buckets.is_empty() => return None,
@@ -173,14 +173,14 @@ async fn count_coded_data(context: &AdminContext, Planned { draft, stock: sizes 
     let store = context.store();
     let total_bytes = async |buckets: Option<Vec<BucketInfo>>| {
         let buckets = buckets?;
-        let usage = store.usage(&buckets).await;
+        let usage = store.buckets.usage(&buckets).await;
         (usage.len() == buckets.len()).then(|| usage.values().map(|usage| usage.bytes).fold(0, u64::saturating_add))
     };
-    if let Some(bytes) = total_bytes(store.coded_buckets().await.ok()).await {
+    if let Some(bytes) = total_bytes(store.buckets.coded_buckets().await.ok()).await {
         sizes.set_coded_bytes(bytes);
     }
     if draft.newest.code().is_none()
-        && let Some(bytes) = total_bytes(store.all_buckets().await.ok()).await
+        && let Some(bytes) = total_bytes(store.buckets.all_buckets().await.ok()).await
     {
         sizes.set_object_bytes(bytes);
     }

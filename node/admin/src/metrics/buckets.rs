@@ -31,8 +31,8 @@ pub(super) struct BucketFigures {
 
 pub(super) async fn collect_figures(context: &AdminContext) -> BucketFigures {
     let store = context.store();
-    let buckets = store.all_buckets().await.unwrap_or_default();
-    let (usage, moves) = join(store.usage(&buckets), store.shard_moves(&buckets)).await;
+    let buckets = store.buckets.all_buckets().await.unwrap_or_default();
+    let (usage, moves) = join(store.buckets.usage(&buckets), store.sharding.moves(&buckets)).await;
     let usage = buckets
         .iter()
         .filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));

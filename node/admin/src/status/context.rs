@@ -284,7 +284,7 @@ impl AdminContext {
         problems.extend(self.removed_node_warnings());
         problems.extend(clock);
         problems.extend(components.mesh.older_peers().into_iter().map(older_node));
-        problems.extend(paused_lifecycles(&components.store.paused_lifecycles()));
+        problems.extend(paused_lifecycles(&components.store.buckets.paused_lifecycles()));
         problems.extend(missing_objects(coordinator.recovery.losses()));
         problems.extend(mount);
         problems.extend(descriptors);

@@ -106,7 +106,7 @@ impl Applier<'_> {
         let Some(bucket) = self.own_bucket(name, PUBLIC_BUCKETS).await? else {
             return Ok(());
         };
-        let settings = self.store.settings_uncached(&bucket).await?;
+        let settings = self.store.buckets.settings_uncached(&bucket).await?;
         if is_public && blocks_public_access(&bucket, &settings) {
             tracing::warn!("{PUBLIC_BUCKETS}: {}", public_access_blocked_message(name.as_str()));
             return Ok(());
@@ -116,7 +116,7 @@ impl Applier<'_> {
             false => (RightChange::DenyAll, "make a bucket private"),
         };
         let everyone = AccessKey(EVERYONE.to_owned());
-        let bucket = match self.store.change_permission(name, &everyone, change).await {
+        let bucket = match self.store.buckets.change_permission(name, &everyone, change).await {
             Ok(bucket) => bucket,
             Err(RightsError::Store(error)) => return Err(error),
             Err(error) => {
@@ -144,7 +144,7 @@ impl Applier<'_> {
         };
         let document = cors_document(origins).ok();
         // Removing the variable removes only the rule that it had set.
-        let settings = self.store.settings_uncached(&bucket).await?;
+        let settings = self.store.buckets.settings_uncached(&bucket).await?;
         if document.is_some() || settings.get(Setting::Cors) == cors_document(&previous).ok().as_deref() {
             let origin = Origin::new(self.owner.clone());
             let change = SettingsChange::from([(Setting::Cors, document)]);
@@ -181,10 +181,10 @@ pub(super) async fn report_still_public(store: &ClusterStore, node: &str) -> Res
     let mut removed: Vec<BucketName> = items(&previous).filter_map(|name| bucket_name(name).ok()).collect();
     removed.retain(|name| !listed.contains(name));
     for name in &removed {
-        let Some(bucket) = store.bucket_uncached(name).await? else {
+        let Some(bucket) = store.buckets.bucket_uncached(name).await? else {
             continue;
         };
-        let settings = store.settings_uncached(&bucket).await?;
+        let settings = store.buckets.settings_uncached(&bucket).await?;
         if public_through(&bucket, &settings).contains(&PublicThrough::Permission) {
             tracing::warn!(
                 "the bucket {name} is still public, because a change of {PUBLIC_BUCKETS} requires a first access key; \

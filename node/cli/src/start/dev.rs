@@ -312,7 +312,8 @@ impl DevCluster {
             }
         }
         let key = store
-            .create_key_from("dev", FIRST_KEY_RIGHTS, Provenance::default())
+            .access_keys
+            .create_key("dev", FIRST_KEY_RIGHTS, Provenance::default())
             .await?;
         audit::automatic(
             "trellis dev",

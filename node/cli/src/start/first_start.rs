@@ -145,12 +145,13 @@ impl FirstStart {
         deferred: &mut Deferred,
     ) -> Result<Option<&NewKey>, KeyError> {
         let Some(key) = &self.key else { return Ok(None) };
-        if !store.is_key_id_used(&key.id).await? {
+        if !store.access_keys.is_key_id_used(&key.id).await? {
             // The key is noted before it is imported, because an import can take effect even if it fails or reports
             // that the key exists.
             deferred.new_key = Some(key.id.clone());
             let name = unused_key_name(store).await?;
             let outcome = store
+                .access_keys
                 .import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local)
                 .await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
@@ -235,6 +236,7 @@ impl FirstStart {
         let has_changed = self.is_key_from_variables && (is_new_key || matches!(verdict, Verdict::Changed(_)));
         for name in &self.buckets {
             let Some(bucket) = store
+                .buckets
                 .bucket_uncached(name)
                 .await?
                 .filter(|bucket| bucket.owner != *owner)
@@ -244,12 +246,14 @@ impl FirstStart {
             let previous = bucket.owner;
             let was_first_key = verdict == Verdict::Changed(previous.0.clone())
                 || store
+                    .access_keys
                     .key_uncached(&previous)
                     .await?
                     .is_some_and(|key| is_first_key_name(&key.name));
             if has_changed && was_first_key {
                 // A transfer would suspend the keys that the previous owner has created for this bucket.
                 let keys = store
+                    .access_keys
                     .list_keys()
                     .await
                     .map_err(|error| StoreError::Internal(error.to_string()))?;
@@ -259,6 +263,7 @@ impl FirstStart {
                     false => (RightChange::Own, "transfer a bucket"),
                 };
                 store
+                    .buckets
                     .change_permission(name, owner, change)
                     .await
                     .map_err(|error| match error {
@@ -304,7 +309,7 @@ pub(crate) fn report_removed_variables(env: &Env, store: &ClusterStore, config: 
 
 /// The first of the names `first`, `first-2` and so on that no access key has.
 async fn unused_key_name(store: &ClusterStore) -> Result<String, KeyError> {
-    let keys = store.list_keys().await?;
+    let keys = store.access_keys.list_keys().await?;
     let (mut name, mut number) = (KEY_NAME.to_owned(), 1);
     while keys.iter().any(|key| key.name == name) {
         number += 1;
@@ -320,7 +325,7 @@ pub(crate) fn is_first_key_name(name: &str) -> bool {
 
 /// Gives the key the secret from the variable if the operator has changed that variable.
 async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: &mut Deferred) -> Result<(), KeyError> {
-    let Some(has_secret) = store.key_has_secret(key).await? else {
+    let Some(has_secret) = store.access_keys.key_has_secret(key).await? else {
         return Ok(());
     };
     let digest = store.secret_digest(&format!("{}\n{}", key.id, key.secret.0));
@@ -328,7 +333,10 @@ async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: 
     match (has_secret, verdict) {
         (true, _) => {}
         (false, Verdict::Changed(_)) => {
-            let result = store.import_secret(key.id.as_str(), &key.secret, Arrival::Local).await;
+            let result = store
+                .access_keys
+                .import_secret(key.id.as_str(), &key.secret, Arrival::Local)
+                .await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &result {
                 tracing::warn!(%reason, "the new value of {SECRET_ACCESS_KEY} was ignored");
                 return Ok(());

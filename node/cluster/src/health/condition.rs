@@ -79,7 +79,7 @@ pub struct Condition {
     pub closed: Option<String>,
     /// Its disks.
     pub disks: Vec<DiskReport>,
-    /// The newest row format that its binary can read. A node that omits this field reads format 3.
+    /// The newest row format that its binary can read. 0.5.0 assumes format 3 for a node that omits it.
     pub reads_format: Option<u32>,
     /// The format of its data directory.
     #[serde(rename = "folder_format")]

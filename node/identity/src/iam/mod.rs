@@ -105,7 +105,7 @@ impl Identity {
     }
 
     async fn authorize_operator(&self, signer: &QuerySigner, access: AdminAccess) -> Result<(), QueryError> {
-        let key = self.store().key_uncached(&signer.key).await?;
+        let key = self.store().access_keys.key_uncached(&signer.key).await?;
         if !key.is_some_and(|key| key.operator) {
             return Err(QueryError::access_denied("Only operators can use the IAM API."));
         }
@@ -185,7 +185,7 @@ impl Identity {
 
     /// The ID of the access key with this ID or global name.
     async fn user_id(&self, user: &str) -> Result<String, IdentityError> {
-        let keys = self.store().list_keys().await?;
+        let keys = self.store().access_keys.list_keys().await?;
         if keys.iter().any(|key| key.id == user) {
             return Ok(user.to_owned());
         }

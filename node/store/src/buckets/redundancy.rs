@@ -13,27 +13,32 @@ use crate::common::ids::bucket_id;
 use crate::common::support::CoordinatorExt;
 
 impl Buckets {
-    pub(crate) async fn is_coded(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
+    /// Reads from a quorum whether a bucket is coded.
+    pub async fn is_coded(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
         let stored = self.stored_bucket(bucket_id(bucket)).await?;
         Ok(stored.is_some_and(|stored| stored.row.is_coded()))
     }
 
-    pub(crate) async fn coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+    /// Lists the coded buckets, ordered by name.
+    pub async fn coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
         Ok(buckets
             .filter_map(|bucket| bucket.is_coded.then_some(bucket.info))
             .collect())
     }
 
-    pub(crate) async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
+    /// Lists the buckets that were switched back to copies, whether or not their conversion has finished.
+    pub async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
         Ok(buckets
             .filter_map(|bucket| (bucket.has_been_coded && !bucket.is_coded).then_some(bucket.info))
             .collect())
     }
 
+    /// Sets whether a bucket uses the layout's erasure code. Its blocks are converted in the background. This checks
+    /// neither that the layout has a code, nor that full copies would fit on the disks.
     #[boxed]
-    pub(crate) async fn set_coded(&self, name: &str, is_coded: bool) -> Result<(), StoreError> {
+    pub async fn set_coded(&self, name: &str, is_coded: bool) -> Result<(), StoreError> {
         const ATTEMPTS: usize = 5;
         let name = BucketName::parse(name).map_err(|_| StoreError::NoSuchBucket)?;
         let (_, id) = self.resolve_name(&name).await?.ok_or(StoreError::NoSuchBucket)?;

@@ -38,7 +38,7 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
     };
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
-    let result = encryption::head(server, request, authorizer.address(&key)).await;
+    let result = encryption::head(server, request, authorizer.address(&key), None).await;
     let info = result.map_err(|error| authorizer.object_error(error, &key))?;
     encryption::verify_customer_key(server, request, &info).await?;
     let modified = clock::http(info.modified);

@@ -80,7 +80,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
     acl::record_owner(&request, &bucket, &mut metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut metadata).await?;
     let copy = CopyObject {
-        key: encryption::seal_copy(server, &request, &bucket, &mut metadata, encryption).await?,
+        key: encryption::seal(server, &request, &bucket, &mut metadata, encryption).await?,
         metadata,
         condition: headers::write_condition(&request.headers)?,
         checksum: headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?,

@@ -28,7 +28,7 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     acl::record_owner(&request, &bucket, &mut put.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut put.metadata).await?;
     let is_imported = import::apply_time(server, &request, &mut put.metadata).await?;
-    let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata).await?;
+    let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata, None).await?;
     let body = request.body.into_sized_body(&request.headers).await?;
     let body = body.with_content_address(hash).encrypted(encryption.as_ref());
     let Written { info, token } = server.store.put_object(&origin, &bucket, &key, put, body).await?;

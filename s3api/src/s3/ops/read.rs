@@ -89,7 +89,7 @@ pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3
     encryption::check_read(request)?;
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
     let result = async {
-        let lookup = pin!(encryption::head_in_mode(
+        let lookup = pin!(encryption::head(
             server,
             request,
             authorizer.address(&key),

@@ -110,17 +110,6 @@ impl Lifecycle {
         self.enabled().any(|(rule, _)| !rule.filter.tags.is_empty())
     }
 
-    /// Whether an enabled rule can act on noncurrent versions or delete markers. If not, a scan of current objects
-    /// suffices.
-    pub fn concerns_versions(&self) -> bool {
-        self.enabled().any(|(rule, actions)| {
-            actions.removes_expired_markers
-                || actions.noncurrent_expiration.is_some()
-                || !actions.noncurrent_transitions.is_empty()
-                || matches!(rule.expiration, Some(Expiration::Days(_)))
-        })
-    }
-
     /// The key prefixes of the enabled rules that can act on an object or a version. Other keys need not be scanned.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.enabled()

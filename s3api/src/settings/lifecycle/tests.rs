@@ -293,7 +293,6 @@ fn rules_stored_by_an_earlier_release_load_and_keep_their_form() {
     assert_eq!(document.to_document(), stored);
     assert!(accept(stored.as_bytes()).is_err());
     let rules = Lifecycle::parse(&stored).unwrap();
-    assert!(!rules.concerns_versions());
     let rule = &rules.rules()[0];
     assert_eq!(
         (rule.filter.prefix.as_str(), rule.filter.smaller_than),
@@ -344,7 +343,7 @@ fn noncurrent_versions_expire_by_age_and_count() {
         assert_eq!(action(&rules, object, noncurrent(2), 99), None);
         assert_eq!(action(&rules, object, ONLY, 99), None);
     }
-    assert!(rules.concerns_versions() && !rules.needs_tags());
+    assert!(!rules.needs_tags());
 }
 
 #[test]

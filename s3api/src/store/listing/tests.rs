@@ -1,6 +1,7 @@
 //! Tests of the construction of pages from scans.
 
 use super::*;
+use crate::store::scan::UploadId;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Key(String);
@@ -157,7 +158,7 @@ fn deleted_keys_do_not_affect_the_listing() {
 fn a_full_page_costs_one_scan() {
     let keys: Vec<String> = (0..PAGE_MAX_ENTRIES * 2).map(|n| format!("{n:05}")).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-    let (names, truncated, scans) = list(&keys, query("", "", None, PAGE_MAX_ENTRIES), SCAN_MAX_ENTRIES);
+    let (names, truncated, scans) = list(&keys, query("", "", None, PAGE_MAX_ENTRIES), PAGE_MAX_ENTRIES + 1);
     assert_eq!((names.len(), truncated, scans), (PAGE_MAX_ENTRIES, true, 1));
 }
 

@@ -208,7 +208,7 @@ impl Session {
     pub(crate) async fn list_buckets(&self, node: usize) {
         let call = self.world.journal.now();
         let Response::Received(Ok(listed)) = self
-            .send(node, |store| async move { store.buckets_of(&caller()).await })
+            .send(node, |store| async move { store.buckets.buckets_of(&caller()).await })
             .await
         else {
             return;

@@ -192,7 +192,7 @@ pub(crate) async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInf
 
 pub(crate) async fn split(world: &World, bucket: &BucketInfo) -> Result<(), String> {
     let (target, middle) = (bucket.clone(), ObjectKey::parse("5").expect("the key is short"));
-    let request = |store: ClusterStore| async move { Ok(store.split_shard(&target, Some(&middle)).await) };
+    let request = |store: ClusterStore| async move { Ok(store.sharding.split(&target, Some(&middle)).await) };
     send(world, 0, request).await?.map_err(|error| error.to_string())?;
     let check_finished = async || match current_map(world, bucket).current_move() {
         Some(_) => Err(bucket.name.to_string()),

@@ -65,7 +65,7 @@ impl<'a> Operator<'a> {
         let map = world
             .cluster
             .send(self.random_node(), Some(TIMEOUT), |store| async move {
-                store.shard_map(&queried_bucket).await
+                store.sharding.map(&queried_bucket).await
             });
         let Response::Received(Ok(map)) = map.await else {
             return false;
@@ -96,8 +96,8 @@ impl<'a> Operator<'a> {
         let (node, name) = (self.random_node(), bucket.name.clone());
         let response = world.cluster.send(node, Some(timeout), |store| async move {
             Ok(match boundary {
-                Some(boundary) => store.merge_shards(&bucket, &boundary).await,
-                None => store.split_shard(&bucket, key.as_ref()).await,
+                Some(boundary) => store.sharding.merge(&bucket, &boundary).await,
+                None => store.sharding.split(&bucket, key.as_ref()).await,
             })
         });
         let response = response.await;

@@ -60,7 +60,7 @@ pub(crate) async fn verify(world: &World) {
 /// Whether a node finds no move in progress in any permanent bucket.
 pub(crate) async fn has_no_move(world: &World, node: usize) -> bool {
     for bucket in permanent_buckets(world) {
-        let map = (world.cluster).send(node, None, |store| async move { store.shard_map(&bucket).await });
+        let map = (world.cluster).send(node, None, |store| async move { store.sharding.map(&bucket).await });
         if !matches!(map.await, Response::Received(Ok(map)) if map.current_move().is_none()) {
             return false;
         }
@@ -118,7 +118,7 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
     let bucket = store.bucket(&name).await?;
     // This refreshes the node's cached map. The listing then stores the fences, without which the background task that
     // plans moves would not find a small bucket.
-    let map = store.shard_map(&bucket).await?;
+    let map = store.sharding.map(&bucket).await?;
     let (mut listed, mut next) = (
         items::usage(&store, &bucket).await?,
         Some(VersionBound::Key(Bound::Unbounded)),
@@ -134,7 +134,11 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
         }
         next = page.resume;
     }
-    let usage = store.usage(std::slice::from_ref(&bucket)).await.remove(&bucket.id);
+    let usage = store
+        .buckets
+        .usage(std::slice::from_ref(&bucket))
+        .await
+        .remove(&bucket.id);
     Ok(Snapshot {
         bucket,
         map,

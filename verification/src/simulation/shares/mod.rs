@@ -57,7 +57,7 @@ pub(super) struct Shares {
 pub(super) async fn set_coded(world: &World, node: usize, bucket: &BucketInfo, is_coded: bool) -> bool {
     let name = bucket.name.to_string();
     let response = (world.cluster).send(node, None, |store| async move {
-        store.set_bucket_coded(&name, is_coded).await
+        store.buckets.set_coded(&name, is_coded).await
     });
     let is_done = matches!(response.await, Response::Received(Ok(())));
     let (setting, event) = match is_coded {

@@ -293,7 +293,11 @@ impl Verifier<'_> {
         }
         for bucket in self.buckets.all().into_iter().cloned() {
             let response = cluster.send(0, None, |store| async move {
-                let usage = store.usage(std::slice::from_ref(&bucket)).await.remove(&bucket.id);
+                let usage = store
+                    .buckets
+                    .usage(std::slice::from_ref(&bucket))
+                    .await
+                    .remove(&bucket.id);
                 Ok((usage, items::usage(&store, &bucket).await?))
             });
             let Response::Received(Ok((Some(usage), item_usage))) = response.await else {

@@ -40,6 +40,7 @@ pub(crate) async fn change_permission(
     };
     let store = context.store();
     let updated_bucket = store
+        .buckets
         .change_permission(&bucket.name, &AccessKey(id), request.change)
         .await?;
     Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
@@ -58,14 +59,17 @@ pub(crate) async fn create(
         operator: false,
     };
     let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
-    let key = store.create_key_from(&request.name, permissions, provenance).await?;
+    let key = store
+        .access_keys
+        .create_key(&request.name, permissions, provenance)
+        .await?;
     let change = match request.writes {
         true => RightChange::AllowWrite,
         false => RightChange::AllowRead,
     };
-    if let Err(error) = store.change_permission(&bucket.name, &key.id, change).await {
+    if let Err(error) = store.buckets.change_permission(&bucket.name, &key.id, change).await {
         // If the deletion fails too, the leftover key is harmless, because its secret is never shown.
-        let _ = store.delete_key(key.id.as_str()).await;
+        let _ = store.access_keys.delete_key(key.id.as_str()).await;
         return Err(error.into());
     }
     Ok(to_json(&KeySecret {
@@ -86,8 +90,11 @@ pub(crate) async fn delete(
         context.store(),
         confined_key(context, actor, bucket, id_or_name, "delete").await?,
     );
-    store.delete_key(id.as_str()).await?;
-    store.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
+    store.access_keys.delete_key(id.as_str()).await?;
+    store
+        .buckets
+        .change_permission(&bucket.name, &id, RightChange::DenyAll)
+        .await?;
     Ok(to_json(&()))
 }
 
@@ -117,7 +124,7 @@ async fn confined_key(
     command: &str,
 ) -> Result<AccessKey, AdminError> {
     let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
-    let mut keys = store.list_keys().await?;
+    let mut keys = store.access_keys.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
     let key = key_names::find_for_owner(&keys, id_or_name, &bucket_id)?;
     let conflict = |problem: &str| {
@@ -132,7 +139,7 @@ async fn confined_key(
         return Err(conflict("is not recorded as created for this bucket"));
     }
     let id = AccessKey(key.id.clone());
-    let buckets = store.buckets_of(&id).await?;
+    let buckets = store.buckets.buckets_of(&id).await?;
     if key.operator || key.creates_buckets || buckets.iter().any(|other| other.id != bucket.id) {
         return Err(conflict("has permissions beyond this bucket"));
     }
@@ -146,7 +153,7 @@ async fn resolve_key(
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<KeySummary, AdminError> {
-    let (mut keys, bucket_id) = (context.store().list_keys().await?, hex(&bucket.id.0));
+    let (mut keys, bucket_id) = (context.store().access_keys.list_keys().await?, hex(&bucket.id.0));
     if !matches!(actor, Actor::Owner(_)) {
         return key_names::find(&keys, id_or_name, Some(&bucket_id)).cloned();
     }

@@ -73,7 +73,7 @@ impl Principal {
 #[boxed]
 pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>, AdminError> {
     let (store, federation) = (context.store(), context.identity());
-    let (reports, identities) = tokio::try_join!(store.list_effective_key_reports(), store.all_identities())?;
+    let (reports, identities) = tokio::try_join!(store.access_keys.list_effective_keys(), store.all_identities())?;
     let (roles, providers) = tokio::try_join!(federation.roles(), federation.providers())?;
     let applicants: Vec<&Identity> = (reports.iter())
         .filter(|report| !report.role && report.key.parent.is_none())
@@ -115,7 +115,7 @@ pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>,
 /// Reads the names that a `Deny` can refer to.
 #[boxed]
 pub(crate) async fn directory(context: &AdminContext) -> Result<Directory, AdminError> {
-    let (keys, groups) = tokio::try_join!(context.store().list_key_reports(), context.store().groups())?;
+    let (keys, groups) = tokio::try_join!(context.store().access_keys.list_key_reports(), context.store().groups())?;
     let mut directory = Directory::default();
     for provider in context.identity().providers().await? {
         directory.providers.insert(provider.name.clone());

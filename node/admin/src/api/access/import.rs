@@ -103,11 +103,11 @@ pub(crate) async fn check_import(
     validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
-    if !store.is_key_id_used(&key.id).await? {
+    if !store.access_keys.is_key_id_used(&key.id).await? {
         store.check_imported_secret(&key, arrival).await?;
         return Ok(to_json(&ImportState::New));
     }
-    match store.key_has_secret(&key).await? {
+    match store.access_keys.key_has_secret(&key).await? {
         Some(true) => Ok(to_json(&ImportState::SameSecret)),
         Some(false) => {
             store.check_imported_secret(&key, arrival).await?;
@@ -133,6 +133,7 @@ pub(crate) async fn import_secret(
     Ok(to_json(
         &context
             .store()
+            .access_keys
             .import_secret(id, &Secret(request.secret), arrival)
             .await?,
     ))
@@ -203,6 +204,7 @@ async fn create(
     };
     let store = context.store();
     match store
+        .access_keys
         .import_key(name, &credentials, permissions, provenance, arrival)
         .await?
     {

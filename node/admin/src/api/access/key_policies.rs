@@ -116,7 +116,7 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
 pub(crate) async fn change(context: &AdminContext, id: &str, request: AttachmentChange) -> Result<Bytes, AdminError> {
     let (store, mut request) = (context.store(), request);
     if let Some(parent) = request.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
-        let keys = store.list_keys().await?;
+        let keys = store.access_keys.list_keys().await?;
         *parent = key_names::find(&keys, parent, None)?.id.clone();
     }
     let apply = |attachments: &mut Attachments| request.apply(attachments);
@@ -177,7 +177,10 @@ async fn check_admin(
     key: &AccessKey,
     session: Option<Session>,
 ) -> Result<AccessDecision, AdminError> {
-    let (summary, signer) = tokio::try_join!(context.store().key_uncached(key), context.store().session_parent(key))?;
+    let (summary, signer) = tokio::try_join!(
+        context.store().access_keys.key_uncached(key),
+        context.store().session_parent(key)
+    )?;
     let result = match summary.zip(signer) {
         None => Err("the access key is disabled, suspended or expired".to_owned()),
         Some((summary, _)) if !summary.operator => Err("the access key is not an operator".to_owned()),

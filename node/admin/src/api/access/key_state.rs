@@ -92,7 +92,7 @@ pub(crate) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: 
             }
         }
     }
-    Ok(to_json(&find(&store.list_effective_key_reports().await?, id)?))
+    Ok(to_json(&find(&store.access_keys.list_effective_keys().await?, id)?))
 }
 
 fn find(keys: &[KeyReport], id: &str) -> Result<KeyReport, KeyError> {

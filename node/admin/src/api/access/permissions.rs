@@ -106,7 +106,7 @@ pub(super) async fn in_all_buckets(
     principals: &[Principal],
 ) -> Result<Vec<KeyPermission>, AdminError> {
     let mut permissions = Vec::new();
-    for (bucket, settings) in context.store().buckets_with_settings(|_| true).await? {
+    for (bucket, settings) in context.store().buckets.buckets_with_settings(|_| true).await? {
         permissions.extend(in_bucket(principals, &bucket, &settings, &[], context.now_ms()).await);
         yield_now().await;
     }
@@ -116,10 +116,10 @@ pub(super) async fn in_all_buckets(
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: ObjectAcls) -> Result<Bytes, AdminError> {
     let (store, now_ms) = (context.store(), context.now_ms());
-    let (settings, buckets) = tokio::try_join!(store.settings_uncached(bucket), store.all_buckets())?;
+    let (settings, buckets) = tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.all_buckets())?;
     let mut principals = callers::principals(context).await?;
     let grants = match acls == ObjectAcls::Included && honors_acls(bucket, &settings) {
-        true => store.find_object_grants(bucket).await?,
+        true => store.buckets.find_object_grants(bucket).await?,
         false => ObjectGrants::default(),
     };
     let (public_grants, key_grants): (Vec<_>, Vec<_>) =

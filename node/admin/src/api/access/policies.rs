@@ -80,7 +80,7 @@ impl Surroundings {
     async fn read(context: &AdminContext) -> Result<Surroundings, AdminError> {
         let store = context.store();
         let (keys, groups) = tokio::try_join!(store.all_attachments(), store.groups())?;
-        let (buckets, mut names) = tokio::try_join!(store.all_buckets(), store.names_of_buckets())?;
+        let (buckets, mut names) = tokio::try_join!(store.buckets.all_buckets(), store.buckets.names_of_buckets())?;
         let mut aliases = Vec::new();
         for bucket in buckets {
             let others = names.remove(&bucket.id.0).into_iter().flatten();

@@ -53,8 +53,10 @@ pub struct BucketGrant {
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let (settings, lifecycle_paused) =
-        tokio::try_join!(store.settings_uncached(bucket), store.is_lifecycle_paused(bucket))?;
+    let (settings, lifecycle_paused) = tokio::try_join!(
+        store.buckets.settings_uncached(bucket),
+        store.buckets.is_lifecycle_paused(bucket)
+    )?;
     let text = |setting: Setting| settings.get(setting).map(str::to_owned);
     let encryption = settings.get(Setting::Encryption).and_then(Defaults::from_stored);
     let tags = settings

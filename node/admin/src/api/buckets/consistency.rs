@@ -22,7 +22,7 @@ pub(crate) async fn set(
         .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
     let store = context.store();
     let origin = Origin::new(bucket.owner.clone());
-    let change = consistency.change(&*store.settings_uncached(bucket).await?);
+    let change = consistency.change(&*store.buckets.settings_uncached(bucket).await?);
     store.change_settings(&origin, bucket, change).await?;
     buckets::show(context, bucket).await
 }

@@ -75,11 +75,13 @@ pub(crate) async fn change_permission(
     change: RightChange,
 ) -> Result<Bytes, AdminError> {
     let (store, name) = (context.store(), bucket.name.as_str());
-    if change == RightChange::AllowRead && blocks_public_access(bucket, &*store.settings_uncached(bucket).await?) {
+    if change == RightChange::AllowRead
+        && blocks_public_access(bucket, &*store.buckets.settings_uncached(bucket).await?)
+    {
         return Err(admin_error(StatusCode::CONFLICT, public_access_blocked_message(name)));
     }
     let everyone = AccessKey(EVERYONE.to_owned());
-    let updated_bucket = store.change_permission(&bucket.name, &everyone, change).await?;
+    let updated_bucket = store.buckets.change_permission(&bucket.name, &everyone, change).await?;
     if change == RightChange::DenyAll
         && let Some(obstacles) = exposure(context, &updated_bucket).await?.obstacles(name)
     {
@@ -94,15 +96,15 @@ pub(crate) async fn change_permission(
 
 /// Turns all settings of the public access block on or off.
 pub(crate) async fn set_block(context: &AdminContext, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, AdminError> {
-    context.store().block_public_access(bucket, blocks).await?;
+    context.store().buckets.block_public_access(bucket, blocks).await?;
     Ok(to_json(&buckets::describe(context, bucket).await?))
 }
 
 async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
     let store = context.store();
-    let settings = store.settings_uncached(bucket).await?;
+    let settings = store.buckets.settings_uncached(bucket).await?;
     let objects = match honors_public_acls(bucket, &settings) {
-        true => store.find_public_object(bucket).await?,
+        true => store.buckets.find_public_object(bucket).await?,
         false => PublicObjects::None,
     };
     Ok(Exposure {

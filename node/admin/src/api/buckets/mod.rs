@@ -67,10 +67,10 @@ pub struct ListedBucket {
 /// Lists the buckets that match the filter.
 pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let buckets = store.buckets_with_settings(filter).await?;
+    let buckets = store.buckets.buckets_with_settings(filter).await?;
     let may_be_coded = context.coordinator().layouts().now().peer.knowledge.has_had_shares();
     let coded = if may_be_coded {
-        store.coded_buckets().await?
+        store.buckets.coded_buckets().await?
     } else {
         Vec::new()
     };
@@ -94,9 +94,9 @@ async fn describe_all(
 ) -> Result<(Vec<ListedBucket>, Vec<KeyReport>), AdminError> {
     let store = context.store();
     let (keys, names, usage) = tokio::join!(
-        store.list_key_reports(),
-        store.names_of_buckets(),
-        store.usage_with_counts(&buckets)
+        store.access_keys.list_key_reports(),
+        store.buckets.names_of_buckets(),
+        store.buckets.usage_with_counts(&buckets)
     );
     let (keys, mut names) = (keys?, names?);
     let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
@@ -167,7 +167,8 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
 
 async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
     let store = context.store();
-    let (settings, is_coded) = tokio::try_join!(store.settings_uncached(bucket), store.is_bucket_coded(bucket))?;
+    let (settings, is_coded) =
+        tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.is_coded(bucket))?;
     let mut policy_warnings = policy_warnings(bucket, &settings);
     if settings.get(Setting::Policy).is_some() {
         let directory = callers::directory(context).await?;
@@ -219,7 +220,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
         let message = "`allow_delete` applies only with `\"content_addressed\": true`";
         return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
-    let keys = context.store().list_keys().await?;
+    let keys = context.store().access_keys.list_keys().await?;
     let owner = key_names::find(&keys, &request.owner, None)?;
     owner.require_independent()?;
     let origin = Origin::new(AccessKey(owner.id.clone()));
@@ -237,7 +238,12 @@ pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
     let origin = Origin::new(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
     if deleted == Err(StoreError::BucketNotEmpty)
-        && context.store().settings_uncached(&bucket).await?.forbids_deletion()
+        && context
+            .store()
+            .buckets
+            .settings_uncached(&bucket)
+            .await?
+            .forbids_deletion()
     {
         let message = format!(
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
@@ -257,20 +263,24 @@ pub(super) async fn find(context: &AdminContext, name: &str) -> Result<BucketInf
 pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
     let name = bucket_name(name)?;
     let bucket = require_bucket(context, &name).await?;
-    context.store().set_quota(&bucket, &quota).await?;
+    context.store().buckets.set_quota(&bucket, &quota).await?;
     show(context, &bucket).await
 }
 
 pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    context.store().add_alias(&bucket, &alias_name(&request.alias)?).await?;
+    context
+        .store()
+        .buckets
+        .add_alias(&bucket, &alias_name(&request.alias)?)
+        .await?;
     Ok(to_json(&request))
 }
 
 pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
     let alias = alias_name(alias)?;
-    let removed = context.store().remove_alias(&bucket, &alias).await;
+    let removed = context.store().buckets.remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message = format!(
             "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
@@ -283,7 +293,7 @@ pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str
 }
 
 async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
-    context.store().bucket_uncached(name).await?.ok_or_else(|| {
+    context.store().buckets.bucket_uncached(name).await?.ok_or_else(|| {
         let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
         admin_error(StatusCode::NOT_FOUND, message)
     })

@@ -75,7 +75,7 @@ pub(crate) async fn purge(
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    let settings = store.settings_uncached(bucket).await?;
+    let settings = store.buckets.settings_uncached(bucket).await?;
     if !settings.forbids_deletion() {
         return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
     }

@@ -98,7 +98,7 @@ pub(super) fn erasure_code(context: &AdminContext) -> Option<String> {
 pub(crate) async fn set(context: &AdminContext, actor: &Actor, name: &str, body: &[u8]) -> Result<Bytes, AdminError> {
     let preview = preview(context, actor, name, body).await?;
     let is_coded = preview.redundancy == BucketRedundancy::Coded;
-    context.store().set_bucket_coded(name, is_coded).await?;
+    context.store().buckets.set_coded(name, is_coded).await?;
     Ok(to_json(&preview))
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn preview(
         together_with,
     } = parse_body(body)?;
     let (store, bucket) = (context.store(), buckets::find(context, name).await?);
-    let previous = BucketRedundancy::of(store.is_bucket_coded(&bucket).await?);
+    let previous = BucketRedundancy::of(store.buckets.is_coded(&bucket).await?);
     let snapshot = context.layouts();
     let newest = snapshot.newest_layout();
     let effects = match (redundancy, newest.zip(newest.and_then(Layout::code))) {
@@ -131,7 +131,7 @@ pub(crate) async fn preview(
             return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
         }
         (BucketRedundancy::Coded, Some((layout, code))) => {
-            check_codable(&*store.settings_uncached(&bucket).await?)?;
+            check_codable(&*store.buckets.settings_uncached(&bucket).await?)?;
             let bytes = total_size(context, &[bucket]).await?;
             Conversion { layout, code, bytes }.effects_of_coding(context.coordinator().uplink.compresses())
         }
@@ -143,7 +143,7 @@ pub(crate) async fn preview(
             }
             let others = OtherBuckets {
                 planned_bytes: total_size(context, &planned).await?,
-                switched_bytes: total_size(context, &store.formerly_coded_buckets().await?).await?,
+                switched_bytes: total_size(context, &store.buckets.formerly_coded_buckets().await?).await?,
             };
             let survey = survey_redundancy(context.coordinator()).await;
             Conversion { layout, code, bytes }.effects_of_copies(others, &survey, &context.nodes())?
@@ -158,7 +158,7 @@ pub(crate) async fn preview(
 }
 
 async fn total_size(context: &AdminContext, buckets: &[BucketInfo]) -> Result<u64, AdminError> {
-    let usage = context.store().usage(buckets).await;
+    let usage = context.store().buckets.usage(buckets).await;
     buckets.iter().try_fold(0_u64, |total, bucket| {
         let usage = usage.get(&bucket.id).ok_or_else(|| {
             let name = bucket.name.as_str();

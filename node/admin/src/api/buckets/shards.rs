@@ -46,7 +46,7 @@ pub(crate) async fn split(
     require_operator(actor)?;
     let SplitShard { at: boundary } = parse_body(body)?;
     let boundary = boundary.map(object_key).transpose()?;
-    let shard_map = context.store().split_shard(bucket, boundary.as_ref()).await?;
+    let shard_map = context.store().sharding.split(bucket, boundary.as_ref()).await?;
     report(context, &shard_map).await
 }
 
@@ -58,12 +58,12 @@ pub(crate) async fn merge(
 ) -> Result<Bytes, AdminError> {
     require_operator(actor)?;
     let MergeShards { at: boundary } = parse_body(body)?;
-    let shard_map = context.store().merge_shards(bucket, &object_key(boundary)?).await?;
+    let shard_map = context.store().sharding.merge(bucket, &object_key(boundary)?).await?;
     report(context, &shard_map).await
 }
 
 async fn report(context: &AdminContext, map: &ShardMap) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().shard_report(map).await?))
+    Ok(to_json(&context.store().sharding.report(map).await?))
 }
 
 /// Fails unless the actor is an operator. A split or merge changes where data is stored, as a layout change does, so

@@ -175,7 +175,7 @@ pub(crate) async fn set(
     bucket: &BucketInfo,
     request: NewVersioning,
 ) -> Result<Bytes, AdminError> {
-    let current = BucketVersioning::of(&*context.store().settings_uncached(bucket).await?);
+    let current = BucketVersioning::of(&*context.store().buckets.settings_uncached(bucket).await?);
     current.check_change(bucket.name.as_str(), request.versioning)?;
     let versioning = match request.versioning {
         VersioningStatus::Enabled => Versioning::Enabled,
@@ -201,7 +201,7 @@ async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsCha
     let store = context.store();
     let origin = Origin::new(bucket.owner.clone());
     store.change_settings(&origin, bucket, change).await?;
-    let settings = store.settings_uncached(bucket).await?;
+    let settings = store.buckets.settings_uncached(bucket).await?;
     Ok(to_json(&VersioningReport {
         state: BucketVersioning::of(&settings),
         policy_warnings: policy_warnings(bucket, &settings),

@@ -20,15 +20,15 @@ pub struct NewSecret {
 }
 
 pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().list_encryption_keys().await?))
+    Ok(to_json(&context.store().encryption_keys.list().await?))
 }
 
 pub(crate) async fn create(context: &AdminContext, request: NewSecret) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().create_encryption_key(&request.name).await?))
+    Ok(to_json(&context.store().encryption_keys.create(&request.name).await?))
 }
 
 pub(crate) async fn rotate(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().rotate_encryption_key(name).await?))
+    Ok(to_json(&context.store().encryption_keys.rotate(name).await?))
 }
 
 pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {

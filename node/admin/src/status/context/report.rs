@@ -55,7 +55,7 @@ impl AdminContext {
     pub(crate) async fn full_status(&self) -> Assembled {
         let coordinator = self.coordinator();
         let survey = Survey::run(coordinator, cluster::assess_redundancy(coordinator));
-        let (survey, storage, moves) = join3(survey, self.storage(), self.store().all_shard_moves()).await;
+        let (survey, storage, moves) = join3(survey, self.storage(), self.store().sharding.all_moves()).await;
         let mut assembled = self.assemble(Some(Arc::new(survey)), storage).await;
         let status = &mut assembled.status;
         status.moves = moves;
@@ -77,8 +77,8 @@ impl AdminContext {
     /// The number of coded buckets, and the size of their objects if it is known.
     #[boxed]
     async fn coded_usage(&self) -> Option<(usize, Option<u64>)> {
-        let buckets = self.store().coded_buckets().await.ok()?;
-        let usage = self.store().usage(&buckets).await;
+        let buckets = self.store().buckets.coded_buckets().await.ok()?;
+        let usage = self.store().buckets.usage(&buckets).await;
         let sizes = buckets.iter().map(|bucket| Some(usage.get(&bucket.id)?.bytes));
         Some((buckets.len(), sizes.sum()))
     }

@@ -226,7 +226,7 @@ impl AdminContext {
 
     pub(crate) async fn serving_with(&self, votes: &Votes) -> ServingReport {
         let has_quorum = missing_system_replicas(&self.layouts(), &votes.readers).is_empty();
-        let can_serve = has_quorum || self.store().serves_offline().await;
+        let can_serve = has_quorum || self.store().buckets.serves_offline().await;
         let health = self.health_during((!can_serve).then(|| SYSTEM_OUTAGE.to_owned()));
         let HealthStatus { state, reason } = health_status(self.readiness(health));
         let serving = state == HealthState::Well;

@@ -61,17 +61,12 @@ impl Coordinator {
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
     #[boxed]
     pub async fn list_rows(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {
-        self.list_as(span, filter).await
-    }
-
-    /// Like [`Self::list_rows`], for either rows or object summaries.
-    pub async fn list_as<V: Listable>(&self, span: &Span, filter: ReplyFilter) -> Result<Listed<V>, ClusterError> {
         let listed = self.scan_with_deadline(span, filter, None).await?;
         self.repair_suspects(span, listed).await
     }
 
-    /// Like [`Self::list_as`], for a caller that needs no [dead rows](trellis_spec::listing::abridge). They are omitted,
-    /// or appear as tombstones.
+    /// Like [`Self::list_rows`], for a caller that needs no [dead rows](trellis_spec::listing::abridge). They are
+    /// omitted, or appear as tombstones.
     pub async fn list_live<V: Listable>(&self, span: &Span) -> Result<Listed<V>, ClusterError> {
         let listed = self.scan_with_deadline::<V>(span, ReplyFilter::All, Some(&Abridgement::DeadRows));
         let mut listed = self.repair_suspects(span, listed.await?).await?;

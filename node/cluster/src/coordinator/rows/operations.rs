@@ -154,28 +154,9 @@ impl Coordinator {
         self.read_at(place, target.into(), Fetch::Metadata).await
     }
 
-    /// Like [`Self::read_row_from_all`], for a row that this node stores in a partition.
-    pub(crate) async fn write_back_to_all(
-        &self,
-        partition: Partition,
-        stored_key: &[u8],
-    ) -> Result<Found, ClusterError> {
-        self.read_stored_with(partition, stored_key, Spread::AllReplicas, Fetch::Metadata)
-            .await
-    }
-
-    /// Like [`Self::read_row`], for a row that this node stores in a partition.
+    /// Like [`Self::read_row`], for a row that this node stores in a partition. With [`Spread::AllReplicas`], it is
+    /// like [`Self::read_row_from_all`].
     pub(crate) async fn read_stored(
-        &self,
-        partition: Partition,
-        stored_key: &[u8],
-        fetch: Fetch,
-    ) -> Result<Found, ClusterError> {
-        self.read_stored_with(partition, stored_key, Spread::Majorities, fetch)
-            .await
-    }
-
-    async fn read_stored_with(
         &self,
         partition: Partition,
         stored_key: &[u8],

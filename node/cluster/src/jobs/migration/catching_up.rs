@@ -18,6 +18,7 @@ use trellis_spec::row::RowKey;
 use super::scope::SuspectLeaves;
 use super::{Migration, PartitionSync};
 use crate::common::amount::Amount;
+use crate::coordinator::routing::place::Spread;
 use crate::replica::rows::abridged::Abridgement;
 use crate::replica::rows::recent::{RecentRow, RecentRows};
 use crate::wire::{decode, encoded_bytes};
@@ -160,7 +161,7 @@ impl PartitionSync<'_, SuspectLeaves> {
         } else {
             Fetch::Metadata
         };
-        let read = Box::pin(coordinator.read_stored(self.place.partition, &row.key, fetch));
+        let read = Box::pin(coordinator.read_stored(self.place.partition, &row.key, Spread::Majorities, fetch));
         self.within_window(read, Result::is_ok).await.ok()?;
         let Some(value) = self
             .local_value(&row.key)

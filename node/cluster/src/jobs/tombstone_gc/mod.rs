@@ -24,7 +24,7 @@ use trellis_link::Lane;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Cell, SettleOutcome};
+use trellis_spec::register::{Cell, Fetch, SettleOutcome};
 use trellis_spec::row::{PURGEABLE_TABLES, Row, RowKey, successor};
 use trellis_spec::shard::{Fence, object_key_of};
 use trellis_spec::stamp::Stamp;
@@ -387,7 +387,10 @@ impl TombstoneGc {
     async fn replicate(&mut self, place: &Place, key: &RowKey) {
         self.coordinator.throttle_steps(1).await;
         self.attempted_rows += 1;
-        let result = self.coordinator.write_back_to_all(place.partition, key).await;
+        let read = self
+            .coordinator
+            .read_stored(place.partition, key, Spread::AllReplicas, Fetch::Metadata);
+        let result = read.await;
         self.counts.brought += u64::from(result.is_ok());
     }
 

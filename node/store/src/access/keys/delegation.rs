@@ -222,7 +222,7 @@ impl AccessKeys {
     }
 
     /// All access keys with the limits that apply to them, including those that children inherit.
-    pub(crate) async fn list_effective_keys(&self) -> Result<Vec<KeyReport>, StoreError> {
+    pub async fn list_effective_keys(&self) -> Result<Vec<KeyReport>, StoreError> {
         let rows = self.key_rows().await?;
         let buckets = match rows.iter().any(|row| row.delegation().is_some()) {
             true => self.buckets.all_buckets().await?,
@@ -270,7 +270,7 @@ impl AccessKeys {
     }
 
     /// Makes a key independent of its parent, and moves its name to the global namespace.
-    pub(crate) async fn detach_key(&self, id: &str) -> Result<KeySummary, KeyError> {
+    pub async fn detach_key(&self, id: &str) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| (row.provenance.parent, row.provenance.is_namespaced) = (None, false);
         self.change_key(id, change, KeyError::Store).await
     }

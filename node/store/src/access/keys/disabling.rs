@@ -140,7 +140,7 @@ pub(super) fn report(row: KeyRow) -> KeyReport {
 
 impl AccessKeys {
     /// All access keys, without the limits that children inherit from their parents.
-    pub(crate) async fn list_key_reports(&self) -> Result<Vec<KeyReport>, StoreError> {
+    pub async fn list_key_reports(&self) -> Result<Vec<KeyReport>, StoreError> {
         Ok(self.key_rows().await?.into_iter().map(report).collect())
     }
 

@@ -16,7 +16,7 @@ use crate::{ClusterStore, write_failed};
 impl AccessKeys {
     /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
     #[boxed]
-    pub(crate) async fn import_key(
+    pub async fn import_key(
         &self,
         name: &str,
         new_key: &NewKey,
@@ -81,14 +81,14 @@ impl AccessKeys {
     }
 
     /// Whether an access key with this ID exists or was deleted.
-    pub(crate) async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
+    pub async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
         let target = Target::of(Address::access_key(id.as_str()));
         let found = self.coordinator.read_head(&target).await?;
         Ok(found.accepted.is_some())
     }
 
     /// Whether the key has this secret, even if it has expired. `None` if the key does not exist.
-    pub(crate) async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
+    pub async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
         let target = Target::of(Address::access_key(key.id.as_str()));
         let found = self.coordinator.read_head(&target).await?;
         let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
@@ -97,18 +97,13 @@ impl AccessKeys {
     }
 
     /// Makes an access key expire at this time, in milliseconds since the Unix epoch, or never if that is `None`.
-    pub(super) async fn set_expiry_time(&self, id: &str, expires_ms: Option<u64>) -> Result<KeySummary, KeyError> {
+    pub async fn set_expiry_time(&self, id: &str, expires_ms: Option<u64>) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.configure_expiry(expires_ms);
         self.change_key(id, change, KeyError::Store).await
     }
 
     /// Replaces the secret of an access key with the given one.
-    pub(crate) async fn import_secret(
-        &self,
-        id: &str,
-        secret: &Secret,
-        arrival: Arrival,
-    ) -> Result<KeySummary, KeyError> {
+    pub async fn import_secret(&self, id: &str, secret: &Secret, arrival: Arrival) -> Result<KeySummary, KeyError> {
         if self.key_row(id).await?.is_some_and(|row| row.role.is_some()) {
             let message =
                 format!("{id} is a role, which has no secret to import; `trellis role revoke` ends its sessions");
@@ -126,11 +121,6 @@ impl ClusterStore {
     /// secret.
     pub fn secret_digest(&self, value: &str) -> String {
         self.access_keys.wrapping.digest(0, value)
-    }
-
-    /// Sets an access key to expire at this time, in milliseconds since the Unix epoch, or never.
-    pub async fn set_key_expiry_time(&self, id: &str, expires_ms: Option<u64>) -> Result<KeySummary, KeyError> {
-        self.access_keys.set_expiry_time(id, expires_ms).await
     }
 
     /// The ID and the secret of every access key, including those that cannot sign requests at present.

@@ -12,7 +12,7 @@ impl AccessKeys {
     ///
     /// The outer option is `None` if this node has no replica of access keys, the inner one if the key is missing
     /// or disabled, is a role, or has policies, which are not evaluated here.
-    pub(crate) fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
+    pub fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
         let row = read_stale(&self.coordinator, &Address::access_key(key.as_str()))?;
         Some(
             row.as_ref()

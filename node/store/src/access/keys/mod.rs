@@ -166,22 +166,17 @@ pub enum KeyError {
 
 /// Access keys: their secrets, permissions and limits.
 #[derive(Clone)]
-pub(crate) struct AccessKeys {
-    pub coordinator: Arc<Coordinator>,
-    pub wrapping: Arc<SecretWrapping>,
-    pub credentials: Arc<CredentialCache>,
-    pub buckets: Arc<Buckets>,
-    pub resolver: Arc<Resolver>,
+pub struct AccessKeys {
+    pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) wrapping: Arc<SecretWrapping>,
+    pub(crate) credentials: Arc<CredentialCache>,
+    pub(crate) buckets: Arc<Buckets>,
+    pub(crate) resolver: Arc<Resolver>,
 }
 
 impl AccessKeys {
     /// Creates an access key and records who created it.
-    pub(crate) async fn create_key(
-        &self,
-        name: &str,
-        rights: KeyRights,
-        provenance: Provenance,
-    ) -> Result<NewKey, KeyError> {
+    pub async fn create_key(&self, name: &str, rights: KeyRights, provenance: Provenance) -> Result<NewKey, KeyError> {
         let parent = provenance.parent.clone();
         let new_key = self.create_row(name, rights, provenance, None).await?;
         if let Some(parent) = parent {
@@ -247,7 +242,7 @@ impl AccessKeys {
     }
 
     /// All access keys, without the limits that children inherit from their parents.
-    pub(crate) async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
+    pub async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
         Ok(self.key_rows().await?.into_iter().map(summary).collect())
     }
 
@@ -258,7 +253,7 @@ impl AccessKeys {
 
     /// Replaces the secret of an access key with a random one. Of several concurrent rotations, only one succeeds.
     /// For a role, the returned secret is empty.
-    pub(crate) async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
+    pub async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
         let secret = self.fresh_secret();
         let random = &*self.coordinator.env.random;
         let mut is_role = false;
@@ -274,25 +269,26 @@ impl AccessKeys {
         Ok((summary, if is_role { Secret(String::new()) } else { secret }))
     }
 
-    pub(crate) async fn rename_key(&self, id: &str, name: String) -> Result<KeySummary, KeyError> {
+    /// Changes the name of an access key. Policies keep the IDs of their principals, but conditions see the new name.
+    pub async fn rename_key(&self, id: &str, name: String) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.key.name = name;
         self.change_key(id, change, KeyError::Store).await
     }
 
     /// Sets whether an access key may create buckets.
-    pub(crate) async fn set_creates_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
+    pub async fn set_creates_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.key.rights = stored_rights(creates_buckets);
         self.change_key(id, change, KeyError::Store).await
     }
 
     /// Sets whether an access key has full access to the admin API.
-    pub(crate) async fn set_operator(&self, id: &str, is_operator: bool) -> Result<KeySummary, KeyError> {
+    pub async fn set_operator(&self, id: &str, is_operator: bool) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.is_operator = is_operator;
         self.change_key(id, change, KeyError::Store).await
     }
 
     /// Reads an access key, bypassing the cache; `None` unless the key can sign requests.
-    pub(crate) async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+    pub async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let row = self.effective_key(key.as_str()).await?;
         let valid_key = row.filter(|row| {
             row.expires_ms
@@ -303,13 +299,13 @@ impl AccessKeys {
 
     /// Makes an access key expire in `after_s` seconds, or never if that is `None`. An expired key is rejected as if it
     /// did not exist.
-    pub(crate) async fn set_expiry(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
+    pub async fn set_expiry(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
         let expires_ms = after_s.map(|seconds| self.coordinator.now_ms().saturating_add(seconds.saturating_mul(1000)));
         self.set_expiry_time(id, expires_ms).await
     }
 
     /// Sets the rate limits of an access key, which apply to each node separately.
-    pub(crate) async fn set_rate_limit(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
+    pub async fn set_rate_limit(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.rate = rate;
         self.change_key(id, change, KeyError::Store).await
     }
@@ -352,7 +348,7 @@ impl AccessKeys {
     }
 
     /// Deletes an access key that owns no bucket.
-    pub(crate) async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
+    pub async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
         let target = Target::of(Address::access_key(id));
         let found = self.coordinator.read_head(&target).await?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());

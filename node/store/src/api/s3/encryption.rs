@@ -1,15 +1,10 @@
-//! The traits through which `trellis-s3api` obtains encryption keys and decrypts objects.
-
-use std::ops::Range;
+//! The trait through which `trellis-s3api` obtains encryption keys.
 
 use async_trait::async_trait;
-use trellis_s3api::encryption::{BodyKey, ClusterKey, KeyRing};
+use trellis_s3api::encryption::{ClusterKey, KeyRing};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::ObjectInfo;
-use trellis_s3api::store::{ByteStream, ObjectReader};
 
 use crate::ClusterStore;
-use crate::data::object::OpenObject;
 
 #[async_trait]
 impl KeyRing for ClusterStore {
@@ -19,19 +14,5 @@ impl KeyRing for ClusterStore {
 
     fn fill_random(&self, bytes: &mut [u8]) {
         self.encryption_keys.fill_random(bytes);
-    }
-}
-
-impl ObjectReader for OpenObject {
-    fn info(&self) -> &ObjectInfo {
-        self.object_info()
-    }
-
-    fn unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
-        self.set_key(key)
-    }
-
-    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
-        self.bytes(range)
     }
 }

@@ -29,7 +29,7 @@ use trellis_env::boxed;
 use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
-use trellis_s3api::store::{ByteStream, Origin, Reader};
+use trellis_s3api::store::{ByteStream, ObjectReader, Origin, Reader};
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row, RowKey};
 
@@ -66,19 +66,6 @@ impl OpenObject {
         Box::new(self)
     }
 
-    pub(crate) fn object_info(&self) -> &ObjectInfo {
-        &self.info
-    }
-
-    pub(crate) fn set_key(&mut self, key: BodyKey) -> Result<(), StoreError> {
-        self.stream = None;
-        let key = self.key.insert(key);
-        if let Some(envelope) = &self.envelope {
-            self.stream = Some(envelope.open(key, &self.row, &mut self.info)?);
-        }
-        Ok(())
-    }
-
     pub fn bytes(self, range: Range<u64>) -> ByteStream {
         match (self.key, self.envelope, self.stream) {
             (Some(key), Some(envelope), Some(stream)) => AuthenticatedBody {
@@ -102,6 +89,25 @@ impl OpenObject {
             envelope.stored_at = Some(row());
         }
         self
+    }
+}
+
+impl ObjectReader for OpenObject {
+    fn info(&self) -> &ObjectInfo {
+        &self.info
+    }
+
+    fn unlock(&mut self, key: BodyKey) -> Result<(), StoreError> {
+        self.stream = None;
+        let key = self.key.insert(key);
+        if let Some(envelope) = &self.envelope {
+            self.stream = Some(envelope.open(key, &self.row, &mut self.info)?);
+        }
+        Ok(())
+    }
+
+    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
+        self.bytes(range)
     }
 }
 

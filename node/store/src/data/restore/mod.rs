@@ -72,7 +72,7 @@ impl ClusterStore {
             return Err(StoreError::InvalidRequest(message));
         }
         require_enabled(bucket, self.buckets.versioning_uncached(bucket).await?)?;
-        let settings = self.settings_uncached(bucket).await?;
+        let settings = self.buckets.settings_uncached(bucket).await?;
         let restore = Restore {
             store: self,
             bucket,

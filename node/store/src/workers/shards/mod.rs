@@ -68,14 +68,17 @@ pub struct Sharding {
 }
 
 impl Sharding {
+    /// Reads the shard map of a bucket from a quorum.
     #[boxed]
     pub async fn map(&self, bucket: &BucketInfo) -> Result<ShardMap, StoreError> {
         let map = self.coordinator.read_shard_map(bucket_id(bucket)).await;
         Ok(Arc::unwrap_or_clone(map.map_err(read_failed)?))
     }
 
+    /// Starts to move the keys from `boundary` to the end of their shard into a new shard. Without a key, the largest
+    /// shard is split in the middle. Returns the map with the new move, which continues in the background.
     #[boxed]
-    pub async fn split(&self, bucket: &BucketInfo, boundary: Option<ObjectKey>) -> Result<ShardMap, ShardError> {
+    pub async fn split(&self, bucket: &BucketInfo, boundary: Option<&ObjectKey>) -> Result<ShardMap, ShardError> {
         let layout = self.layout()?;
         if plan::is_fully_replicated(&layout) {
             return Err(ShardError::FullyReplicated);
@@ -84,7 +87,7 @@ impl Sharding {
         let client = ShardClient::new(&self.coordinator, &map);
         let loads = loads(&layout, &map, &client.sizes().await?);
         let (from, bytes) = match boundary {
-            Some(boundary) if is_boundary(&map, &boundary) => {
+            Some(boundary) if is_boundary(&map, boundary) => {
                 return Err(ShardError::BoundaryExists(boundary.to_string()));
             }
             // The size of the rows above the key is unknown, so use that of the whole shard as an upper bound.
@@ -107,6 +110,7 @@ impl Sharding {
         Ok(new_map)
     }
 
+    /// Starts to merge the shard that starts at `boundary` with the one before it. Returns the map with the new move.
     #[boxed]
     pub async fn merge(&self, bucket: &BucketInfo, boundary: &ObjectKey) -> Result<ShardMap, ShardError> {
         let map = self.idle_map(bucket).await?;

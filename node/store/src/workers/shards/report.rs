@@ -126,6 +126,7 @@ impl MoveStage {
 }
 
 impl Sharding {
+    /// Describes the shards of a map, with the sizes that their replicas report within a few seconds.
     #[boxed]
     pub async fn report(&self, map: &ShardMap) -> Result<ShardReport, ShardError> {
         let layout = self.layout()?;
@@ -155,7 +156,7 @@ impl Sharding {
     /// The moves of all buckets; `None` if the buckets cannot be listed promptly. Cached maps are not enough, because a
     /// node learns of a move only when it uses the range, and need not learn that the move has finished.
     #[boxed]
-    pub(crate) async fn all_moves(&self) -> Option<Vec<BucketMove>> {
+    pub async fn all_moves(&self) -> Option<Vec<BucketMove>> {
         let layout = self.layout().ok()?;
         // The rows of all buckets are in one partition.
         let partition = Address::bucket(BucketId([0; 16])).placement.partition(&layout);

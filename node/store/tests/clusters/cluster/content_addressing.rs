@@ -63,7 +63,7 @@ fn salvage_keeps_content_addressing_when_settings_are_lost() {
         simulation.sleep(Duration::from_secs(1)).await;
         let request = cluster.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
         assert_eq!(request.await.lost, ["the settings of bucket blobs"]);
-        let settings = cluster.nodes[0].store.settings_uncached(&bucket).await.unwrap();
+        let settings = cluster.nodes[0].store.buckets.settings_uncached(&bucket).await.unwrap();
         assert_eq!(*settings, DELETABLE.settings());
     });
 }

@@ -111,7 +111,7 @@ impl Cluster {
 
         cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
-        store.create_encryption_key("secret").await.unwrap();
+        store.encryption_keys.create("secret").await.unwrap();
         // A failed bucket deletion leaves the gates of items behind.
         assert_eq!(
             store.delete_bucket(origin, bucket).await,
@@ -137,7 +137,7 @@ impl Cluster {
     async fn read_everything(&self) -> Result<(), StoreError> {
         let store = &self.nodes[0].store;
         assert_eq!(
-            store.bucket_uncached(&self.bucket.name).await?.unwrap().id,
+            store.buckets.bucket_uncached(&self.bucket.name).await?.unwrap().id,
             self.bucket.id
         );
         for (name, body) in [

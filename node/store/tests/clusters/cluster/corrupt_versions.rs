@@ -245,7 +245,7 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
         assert_eq!((salvaged.objects, salvaged.lost), (3, lost.map(str::to_owned).into()));
 
         let store = &cluster.nodes[0].store;
-        let settings = store.settings_uncached(&cluster.bucket).await.unwrap();
+        let settings = store.buckets.settings_uncached(&cluster.bucket).await.unwrap();
         assert_eq!(settings.versioning(), Versioning::Enabled);
         assert!(settings.object_lock().is_some());
         assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));

@@ -83,7 +83,7 @@ async fn with_split(simulation: &Simulation, stages: usize) -> Cluster {
     let cluster = Cluster::start_with_replicas(simulation, 5, 4, 3, Limits::default()).await;
     put_all(simulation, &cluster).await;
     let store = &cluster.nodes[0].store;
-    let mut map = store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+    let mut map = store.sharding.split(&cluster.bucket, Some(&key("m"))).await.unwrap();
     cluster.elect_owners(0, &[1, 2, 3]).await;
     cluster.await_transition(simulation, 0).await;
     simulation.sleep(HALF_MINUTE).await;
@@ -326,7 +326,15 @@ fn dead_node_is_replaced_beside_a_full_one_in_either_stage_of_a_move() {
                 cluster.delete(0, &name).await.unwrap();
             }
             simulation.sleep(6 * HALF_MINUTE).await;
-            assert!(store.shard_map(&cluster.bucket).await.unwrap().current_move().is_none());
+            assert!(
+                store
+                    .sharding
+                    .map(&cluster.bucket)
+                    .await
+                    .unwrap()
+                    .current_move()
+                    .is_none()
+            );
             assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
             for node in [0, 2, 4] {
                 let bodies = cluster.physical_rows(node, INLINE_BODIES);

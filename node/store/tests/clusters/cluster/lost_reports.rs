@@ -81,7 +81,7 @@ fn a_split_moves_an_object_whose_body_is_lost() {
         let corrupted: usize = (0..4).map(|node| cluster.corrupt_bodies_ending(node, "lost")).sum();
         assert_eq!(corrupted, 6);
         let store = &cluster.nodes[0].store;
-        store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+        store.sharding.split(&cluster.bucket, Some(&key("m"))).await.unwrap();
         cluster.await_split(&simulation, 0).await;
         simulation.sleep(MINUTE).await;
         let lost = ["b-lost", "y-lost"];

@@ -29,8 +29,11 @@ fn name(number: usize) -> String {
 impl Cluster {
     async fn object_counts(&self) -> Option<ObjectCounts> {
         let store = &self.nodes[0].store;
-        let settings = store.settings_uncached(&self.bucket).await.unwrap();
-        let (usage, counts) = store.usage_with_counts(&[(self.bucket.clone(), settings)]).await[&self.bucket.id];
+        let settings = store.buckets.settings_uncached(&self.bucket).await.unwrap();
+        let (usage, counts) = store
+            .buckets
+            .usage_with_counts(&[(self.bucket.clone(), settings)])
+            .await[&self.bucket.id];
         let total = |counts: ObjectCounts| {
             counts.current_objects + counts.noncurrent_versions + counts.delete_markers + counts.items
         };
@@ -107,7 +110,11 @@ fn counts_match_a_listing_after_versioning_changes_restarts_and_moves() {
 
         let store = &cluster.nodes[0].store;
         (0..4).for_each(|node| cluster.start_sharding(node));
-        store.split_shard(&cluster.bucket, Some(&key(&name(60)))).await.unwrap();
+        store
+            .sharding
+            .split(&cluster.bucket, Some(&key(&name(60))))
+            .await
+            .unwrap();
         cluster.await_split(&simulation, 0).await;
         cluster.assert_counts_match_listing(&simulation, "after a split").await;
 

@@ -34,9 +34,14 @@ async fn may_read(store: &ClusterStore, key: &AccessKey) -> bool {
 
 async fn create_child(store: &ClusterStore, bucket: &BucketInfo) -> AccessKey {
     let provenance = Provenance::child(bucket.owner.as_str(), bucket);
-    let child = store.create_key_from("app", KeyRights::default(), provenance).await;
+    let child = store
+        .access_keys
+        .create_key("app", KeyRights::default(), provenance)
+        .await;
     let child = child.unwrap().id;
-    let grant = store.change_permission(&bucket.name, &child, RightChange::AllowWrite);
+    let grant = store
+        .buckets
+        .change_permission(&bucket.name, &child, RightChange::AllowWrite);
     grant.await.unwrap();
     child
 }
@@ -115,7 +120,7 @@ fn every_change_applies_on_all_nodes_within_one_cache_period() {
         expect(false).await;
         store.enable_key(user.as_str(), Authority::Operator).await.unwrap();
         expect(true).await;
-        store.delete_key(user.as_str()).await.unwrap();
+        store.access_keys.delete_key(user.as_str()).await.unwrap();
         expect(false).await;
     });
 }
@@ -216,7 +221,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
         let role = AccessKey(store.role_named("ci").await.unwrap().unwrap().key.id);
         assert!(store.signer(&role).await.unwrap().is_none() && store.signer(&role).await.unwrap().is_none());
         assert!(store.session_parent(&role).await.unwrap().is_some());
-        assert_eq!(store.rotate_key(role.as_str()).await.unwrap().1.0, "");
+        assert_eq!(store.access_keys.rotate_key(role.as_str()).await.unwrap().1.0, "");
         assert!(
             store
                 .export_key_secrets()
@@ -237,7 +242,11 @@ fn secret_that_arrives_before_a_revocation_is_not_imported_after_it() {
             id: AccessKey("imported".to_owned()),
             secret: Secret("chosen by the revoked node".to_owned()),
         };
-        let import = |arrival| store.import_key("imported", &key, KeyRights::default(), Provenance::default(), arrival);
+        let import = |arrival| {
+            store
+                .access_keys
+                .import_key("imported", &key, KeyRights::default(), Provenance::default(), arrival)
+        };
         let in_flight = import(store.remote_arrival());
         store.rotate_cluster_secret(cluster.without_outsider()).await.unwrap();
         let error = in_flight.await.unwrap_err().to_string();

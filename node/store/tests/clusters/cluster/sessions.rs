@@ -120,13 +120,13 @@ impl Sessions {
     async fn revoke(&self, store: &ClusterStore, revocation: Revocation) {
         let (key, role) = (self.key.id.as_str(), self.role.as_str());
         match revocation {
-            Revocation::RotateKey => _ = store.rotate_key(key).await.unwrap(),
+            Revocation::RotateKey => _ = store.access_keys.rotate_key(key).await.unwrap(),
             Revocation::DisableKey => store.disable_key(key, Authority::Operator).await.unwrap(),
-            Revocation::ExpireKey => _ = store.set_key_expiry(key, Some(0)).await.unwrap(),
-            Revocation::DeleteKey => store.delete_key(key).await.unwrap(),
-            Revocation::RotateRole => _ = store.rotate_key(role).await.unwrap(),
+            Revocation::ExpireKey => _ = store.access_keys.set_expiry(key, Some(0)).await.unwrap(),
+            Revocation::DeleteKey => store.access_keys.delete_key(key).await.unwrap(),
+            Revocation::RotateRole => _ = store.access_keys.rotate_key(role).await.unwrap(),
             Revocation::DisableRole => store.disable_key(role, Authority::Operator).await.unwrap(),
-            Revocation::DeleteRole => store.delete_key(role).await.unwrap(),
+            Revocation::DeleteRole => store.access_keys.delete_key(role).await.unwrap(),
             Revocation::RemoveProvider => set_provider(store, None).await,
             Revocation::ReplaceProvider => set_provider(store, Some("second")).await,
         }
@@ -225,7 +225,12 @@ fn rotated_key_obtains_sessions_only_with_its_new_secret_and_they_work_at_once()
         let sessions = Sessions::create(&cluster.nodes[0].store, "role").await;
         sessions.assert_validity(&cluster, 3, [true; 3]).await;
         let mut key = sessions.key;
-        let (_, secret) = cluster.nodes[0].store.rotate_key(key.id.as_str()).await.unwrap();
+        let (_, secret) = cluster.nodes[0]
+            .store
+            .access_keys
+            .rotate_key(key.id.as_str())
+            .await
+            .unwrap();
         let result = key_session(&cluster.nodes[1].store, &key).await;
         assert_eq!(result.err(), Some(IssueError::NoParent));
         key.secret = secret;
@@ -240,7 +245,12 @@ fn session_is_limited_by_its_key_and_by_the_size_of_a_token() {
         let cluster = Cluster::three_nodes(&simulation).await;
         let store = &cluster.nodes[0].store;
         let Sessions { key, role, .. } = Sessions::create(store, "role").await;
-        let expiry = store.set_key_expiry(key.id.as_str(), Some(60)).await.unwrap().ends_ms;
+        let expiry = store
+            .access_keys
+            .set_expiry(key.id.as_str(), Some(60))
+            .await
+            .unwrap()
+            .ends_ms;
         assert_eq!(Some(key_session(store, &key).await.unwrap().expires_ms), expiry);
 
         let mut with_groups = Session::new(key.id.clone(), String::new(), Source::Parent);

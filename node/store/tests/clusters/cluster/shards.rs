@@ -45,13 +45,13 @@ impl Cluster {
     /// Splits the bucket at `m` through a node, and waits until the move has finished.
     async fn split(&self, simulation: &Simulation, node: usize) -> ShardMap {
         let store = &self.nodes[node].store;
-        store.split_shard(&self.bucket, Some(&key("m"))).await.unwrap();
+        store.sharding.split(&self.bucket, Some(&key("m"))).await.unwrap();
         self.await_split(simulation, node).await
     }
 
     pub(super) async fn await_split(&self, simulation: &Simulation, node: usize) -> ShardMap {
         for _ in 0..300 {
-            let map = self.nodes[node].store.shard_map(&self.bucket).await.unwrap();
+            let map = self.nodes[node].store.sharding.map(&self.bucket).await.unwrap();
             if map.current_move().is_none() {
                 assert_eq!(map.shards().len(), 2);
                 return map;
@@ -121,9 +121,9 @@ fn a_replica_that_missed_a_merge_drops_a_corrupt_departed_row() {
         let other = (absent + 1) % 4;
         cluster.nodes[absent].process.crash();
         let store = &cluster.nodes[other].store;
-        store.merge_shards(&cluster.bucket, &key("m")).await.unwrap();
+        store.sharding.merge(&cluster.bucket, &key("m")).await.unwrap();
         simulation.sleep(5 * MINUTE).await;
-        assert_eq!(store.shard_map(&cluster.bucket).await.unwrap().shards().len(), 1);
+        assert_eq!(store.sharding.map(&cluster.bucket).await.unwrap().shards().len(), 1);
         cluster.restart(absent, cluster.nodes[absent].durable.rows.clone());
         let is_head_of_a = |row: &[u8]| is_in(row, HEADS, b'o') && row.ends_with(&[&source.0[..], b"a"].concat());
         assert_eq!(cluster.corrupt_on_node(absent, is_head_of_a), 1);
@@ -219,7 +219,7 @@ fn a_move_and_a_layout_change_finish_together() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::four_nodes_with_objects(&simulation).await;
         let store = &cluster.nodes[0].store;
-        store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+        store.sharding.split(&cluster.bucket, Some(&key("m"))).await.unwrap();
         cluster.elect_owners(0, &[2, 3, 4]).await;
         cluster.put(1, "x", &BODY).await.unwrap();
         cluster.await_transition(&simulation, 0).await;

@@ -25,7 +25,11 @@ fn exact(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
 
 impl Cluster {
     async fn usage(&self, node: usize) -> Option<Usage> {
-        let usage = self.nodes[node].store.usage(std::slice::from_ref(&self.bucket)).await;
+        let usage = self.nodes[node]
+            .store
+            .buckets
+            .usage(std::slice::from_ref(&self.bucket))
+            .await;
         usage.get(&self.bucket.id).copied()
     }
 }

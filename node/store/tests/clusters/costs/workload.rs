@@ -277,21 +277,21 @@ impl Cluster {
         })
         .await;
         self.request("ListBuckets", async |store| {
-            _ = store.buckets_of(&origin().caller).await.unwrap()
+            _ = store.buckets.buckets_of(&origin().caller).await.unwrap()
         })
         .await;
         // A simulated node has no admin API, so these make the queries on which its two reports are based.
         self.request("status", async |store| {
             assert!(assess_redundancy(&store.coordinator).await.lacks.is_empty());
-            store.all_shard_moves().await.unwrap();
+            store.sharding.all_moves().await.unwrap();
         })
         .await;
         self.request("metrics", async |store| {
             trellis_admin::evaluate_simulated(&store.coordinator, &[])
                 .await
                 .unwrap();
-            let buckets = store.all_buckets().await.unwrap();
-            assert_eq!(store.usage(&buckets).await.len(), buckets.len());
+            let buckets = store.buckets.all_buckets().await.unwrap();
+            assert_eq!(store.buckets.usage(&buckets).await.len(), buckets.len());
         })
         .await;
         charged_to(

@@ -51,7 +51,7 @@ impl Cluster {
 
     /// The bucket's usage in bytes.
     async fn usage_bytes(&self) -> u64 {
-        let usage = self.stores[2].usage(std::slice::from_ref(&self.bucket)).await;
+        let usage = self.stores[2].buckets.usage(std::slice::from_ref(&self.bucket)).await;
         usage[&self.bucket.id].bytes
     }
 }
@@ -91,7 +91,11 @@ fn annotations_count_against_the_quota() {
             objects: Some(1),
             bytes: Some(101),
         };
-        cluster.stores[0].set_quota(&cluster.bucket, &quota).await.unwrap();
+        cluster.stores[0]
+            .buckets
+            .set_quota(&cluster.bucket, &quota)
+            .await
+            .unwrap();
         let full = Err(StoreError::QuotaExceeded(ExceededQuota::Bytes(101)));
         assert_eq!(cluster.annotate("a", "text", &[7; 100]).await, Ok(()));
         assert_eq!(

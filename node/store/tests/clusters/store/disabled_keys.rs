@@ -27,7 +27,7 @@ async fn is_accepted(stores: &[ClusterStore], key: &AccessKey) -> bool {
     let expected = is_accepted_by_earlier_releases(&stores[0], key).await;
     for store in stores {
         assert_eq!(store.signer(key).await.unwrap().is_some(), expected);
-        assert_eq!(store.key_uncached(key).await.unwrap().is_some(), expected);
+        assert_eq!(store.access_keys.key_uncached(key).await.unwrap().is_some(), expected);
         assert!(store.has_key(key).await.unwrap());
     }
     expected
@@ -47,7 +47,8 @@ fn disabled_owner_and_its_children_are_rejected_everywhere_until_it_is_enabled()
         let create_child = async |name: &str| {
             let provenance = Provenance::child(owner.as_str(), &bucket);
             store
-                .create_key_from(name, KeyRights::default(), provenance)
+                .access_keys
+                .create_key(name, KeyRights::default(), provenance)
                 .await
                 .unwrap()
                 .id
@@ -85,7 +86,7 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
         let stores = three_nodes(&simulation, &network);
         let (store, key) = (&stores[0], stores[0].create_key("backups", true).await.unwrap().id);
         let id = key.as_str();
-        let first_expiry = store.set_key_expiry(id, Some(3600)).await.unwrap().ends_ms;
+        let first_expiry = store.access_keys.set_expiry(id, Some(3600)).await.unwrap().ends_ms;
         for other in [1, 2] {
             network.cut(PeerId(member(3).key), PeerId(member(other).key));
         }
@@ -94,18 +95,21 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
             stores[2].signer(&key).await.is_err(),
             "a node without a quorum accepts no key"
         );
-        assert!(store.stale_key(&key).unwrap().is_none());
-        let report = store.list_effective_key_reports().await.unwrap().remove(0);
+        assert!(store.access_keys.stale_key(&key).unwrap().is_none());
+        let report = store.access_keys.list_effective_keys().await.unwrap().remove(0);
         assert_eq!((report.disabled, report.key.ends_ms), (true, first_expiry));
 
-        store.set_key_expiry(id, None).await.unwrap();
-        let second_expiry = store.set_key_expiry(id, Some(86_400)).await.unwrap().ends_ms;
-        let (_, secret) = store.rotate_key(id).await.unwrap();
+        store.access_keys.set_expiry(id, None).await.unwrap();
+        let second_expiry = store.access_keys.set_expiry(id, Some(86_400)).await.unwrap().ends_ms;
+        let (_, secret) = store.access_keys.rotate_key(id).await.unwrap();
         store.disable_key(id, Authority::Operator).await.unwrap();
         assert!(!is_accepted(&stores[..2], &key).await);
 
         store.enable_key(id, Authority::Operator).await.unwrap();
         assert_eq!(store.signer(&key).await.unwrap().unwrap().credential.secret, secret);
-        assert_eq!(store.key_uncached(&key).await.unwrap().unwrap().ends_ms, second_expiry);
+        assert_eq!(
+            store.access_keys.key_uncached(&key).await.unwrap().unwrap().ends_ms,
+            second_expiry
+        );
     });
 }

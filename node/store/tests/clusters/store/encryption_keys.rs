@@ -26,13 +26,13 @@ fn every_node_has_all_versions_of_a_key_until_it_is_deleted() {
     Simulation::run(1, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         assert_eq!(key(&stores[0], "office", None).await, None);
-        stores[0].create_encryption_key("office").await.unwrap();
-        let duplicate = stores[1].create_encryption_key("office").await;
+        stores[0].encryption_keys.create("office").await.unwrap();
+        let duplicate = stores[1].encryption_keys.create("office").await;
         assert!(matches!(duplicate, Err(SecretError::Exists(_))));
         let first = key(&stores[1], "office", None).await;
         assert_eq!(first.as_ref().map(|(version, _)| *version), Some(1));
 
-        assert_eq!(stores[2].rotate_encryption_key("office").await.unwrap().version, 2);
+        assert_eq!(stores[2].encryption_keys.rotate("office").await.unwrap().version, 2);
         // A node that has cached only the old version must still find the new one.
         let second = key(&stores[1], "office", Some(2)).await;
         assert!(second.is_some() && second == key(&stores[0], "office", None).await);
@@ -40,7 +40,7 @@ fn every_node_has_all_versions_of_a_key_until_it_is_deleted() {
 
         stores[0].delete_encryption_key("office").await.unwrap();
         assert_eq!(key(&stores[0], "office", Some(1)).await, None);
-        let result = stores[0].rotate_encryption_key("office").await;
+        let result = stores[0].encryption_keys.rotate("office").await;
         assert!(matches!(result, Err(SecretError::NoSuchKey(_))));
     });
 }
@@ -55,14 +55,14 @@ fn default_key_can_be_rotated_but_not_deleted() {
             stores[0].delete_encryption_key(DEFAULT_KEY).await,
             Err(SecretError::IsDefault)
         ));
-        assert_eq!(stores[0].rotate_encryption_key(DEFAULT_KEY).await.unwrap().version, 2);
-        assert_eq!(stores[0].rotate_encryption_key(DEFAULT_KEY).await.unwrap().version, 3);
+        assert_eq!(stores[0].encryption_keys.rotate(DEFAULT_KEY).await.unwrap().version, 2);
+        assert_eq!(stores[0].encryption_keys.rotate(DEFAULT_KEY).await.unwrap().version, 3);
         assert_eq!(key(&stores[1], DEFAULT_KEY, Some(1)).await, first);
         assert_eq!(
             key(&stores[1], DEFAULT_KEY, None).await.map(|(version, _)| version),
             Some(3)
         );
-        let summaries = stores[2].list_encryption_keys().await.unwrap();
+        let summaries = stores[2].encryption_keys.list().await.unwrap();
         assert_eq!(
             summaries
                 .iter()
@@ -113,7 +113,7 @@ async fn admit(store: &ClusterStore, row: &Content<Row>) -> Result<(), StoreErro
 fn other_nodes_admit_no_write_with_a_key_once_its_deletion_has_started() {
     Simulation::run(3, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
-        stores[0].create_encryption_key("office").await.unwrap();
+        stores[0].encryption_keys.create("office").await.unwrap();
         let rows = rows_under(&stores[1], "office").await;
         for row in &rows {
             admit(&stores[1], row).await.unwrap();
@@ -134,15 +134,15 @@ fn other_nodes_admit_no_write_with_a_key_once_its_deletion_has_started() {
         assert!(key(&stores[1], "office", None).await.is_none());
         // Existing objects stay readable until the deletion finishes.
         assert!(key(&stores[1], "office", Some(1)).await.is_some());
-        let summaries = stores[2].list_encryption_keys().await.unwrap();
+        let summaries = stores[2].encryption_keys.list().await.unwrap();
         assert!(summaries.iter().any(|key| key.name == "office" && key.is_being_deleted));
-        let rotated = stores[2].rotate_encryption_key("office").await;
+        let rotated = stores[2].encryption_keys.rotate("office").await;
         assert!(matches!(rotated, Err(SecretError::BeingDeleted(_))));
         deletion.await.unwrap();
         assert!(key(&stores[1], "office", Some(1)).await.is_none());
 
         // A new key with the same name does not admit rows that were encrypted with the old one.
-        stores[2].create_encryption_key("office").await.unwrap();
+        stores[2].encryption_keys.create("office").await.unwrap();
         for row in &rows {
             assert!(admit(&stores[1], row).await.is_err());
         }

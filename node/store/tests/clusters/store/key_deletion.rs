@@ -89,7 +89,7 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
         let cluster = Cluster::start(simulation).await;
         let (store, name) = (&cluster.stores[0], key("a"));
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
-        store.create_encryption_key("office").await.unwrap();
+        store.encryption_keys.create("office").await.unwrap();
         match write {
             Write::Annotate => cluster.put_with_office_key(WriteCondition::none()).await.unwrap(),
             Write::Put | Write::ConditionalPut | Write::Complete => cluster.put("a", b"old").await.unwrap(),
@@ -186,7 +186,7 @@ fn consecutive_writes_share_one_intent_and_deletion_removes_it() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let store = &cluster.stores[1];
-        store.create_encryption_key("office").await.unwrap();
+        store.encryption_keys.create("office").await.unwrap();
         for _ in 0..3 {
             cluster.put_with_office_key(WriteCondition::none()).await.unwrap();
         }
@@ -201,7 +201,7 @@ fn a_paused_deletion_spares_a_new_key_of_the_same_name() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let store = &cluster.stores[1];
-        store.create_encryption_key("office").await.unwrap();
+        store.encryption_keys.create("office").await.unwrap();
         let mut paused = pin!(cluster.stores[0].delete_encryption_key("office"));
         tokio::select! {
             biased;
@@ -209,7 +209,7 @@ fn a_paused_deletion_spares_a_new_key_of_the_same_name() {
             () = cluster.simulation.sleep(Duration::from_secs(1)) => {}
         }
         store.delete_encryption_key("office").await.unwrap();
-        store.create_encryption_key("office").await.unwrap();
+        store.encryption_keys.create("office").await.unwrap();
         assert!(paused.await.is_err());
         cluster.put_with_office_key(WriteCondition::none()).await.unwrap();
     });

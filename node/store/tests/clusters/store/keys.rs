@@ -24,13 +24,13 @@ fn rotation_changes_only_the_secret_of_a_key() {
     Simulation::run(1, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let old = stores[0].create_key("backups", true).await.unwrap();
-        let keys = stores[0].list_keys().await.unwrap();
+        let keys = stores[0].access_keys.list_keys().await.unwrap();
         // Every node caches the old secret.
         for store in &stores {
             assert_eq!(secret(store, &old.id).await, old.secret);
         }
 
-        let (key, new) = stores[1].rotate_key(old.id.as_str()).await.unwrap();
+        let (key, new) = stores[1].access_keys.rotate_key(old.id.as_str()).await.unwrap();
         assert_ne!(new, old.secret);
         assert_eq!(secret(&stores[1], &old.id).await, new, "on the rotating node");
         let ttl = Duration::from_millis(Limits::default().metadata_cache_ttl_ms);
@@ -39,7 +39,7 @@ fn rotation_changes_only_the_secret_of_a_key() {
             assert_eq!(secret(store, &old.id).await, new, "on all nodes after the cache TTL");
         }
         assert_eq!(keys, [key]);
-        assert_eq!(stores[2].list_keys().await.unwrap(), keys);
+        assert_eq!(stores[2].access_keys.list_keys().await.unwrap(), keys);
     });
 }
 
@@ -51,7 +51,10 @@ fn only_one_of_two_concurrent_rotations_succeeds_and_its_secret_is_valid() {
             let id = stores[0].create_key("backups", true).await.unwrap().id;
             // Let the key reach the replica that was not part of the write quorum.
             simulation.sleep(Duration::from_secs(1)).await;
-            let rotations = tokio::join!(stores[0].rotate_key(id.as_str()), stores[1].rotate_key(id.as_str()));
+            let rotations = tokio::join!(
+                stores[0].access_keys.rotate_key(id.as_str()),
+                stores[1].access_keys.rotate_key(id.as_str())
+            );
             let new_secret = match rotations {
                 (Ok((_, new_secret)), Err(KeyError::RenewedMeanwhile(_))) => new_secret,
                 (Err(KeyError::RenewedMeanwhile(_)), Ok((_, new_secret))) => new_secret,
@@ -73,9 +76,9 @@ fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
                 simulation
                     .sleep(Duration::from_micros(500) * u32::try_from(*seed).unwrap())
                     .await;
-                stores[1].delete_key(id.as_str()).await
+                stores[1].access_keys.delete_key(id.as_str()).await
             };
-            let (rotation, deleted) = tokio::join!(stores[0].rotate_key(id.as_str()), delete);
+            let (rotation, deleted) = tokio::join!(stores[0].access_keys.rotate_key(id.as_str()), delete);
             let exists = stores[2].signer(&id).await.unwrap().is_some();
             match deleted {
                 Ok(()) => assert!(!exists),
@@ -108,11 +111,11 @@ fn rotation_with_an_unknown_outcome_can_be_retried() {
                 network.cut(PeerId(member(1).key), PeerId(member(other).key));
             }
         };
-        let (rotation, ()) = tokio::join!(stores[0].rotate_key(id.as_str()), cut);
+        let (rotation, ()) = tokio::join!(stores[0].access_keys.rotate_key(id.as_str()), cut);
         assert!(matches!(rotation, Err(KeyError::RenewalUnknown { .. })), "{rotation:?}");
 
         network.heal();
-        let (_, new_secret) = stores[0].rotate_key(id.as_str()).await.unwrap();
+        let (_, new_secret) = stores[0].access_keys.rotate_key(id.as_str()).await.unwrap();
         assert_eq!(secret(&stores[1], &id).await, new_secret);
     });
 }
@@ -126,7 +129,12 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
         let origin = Origin::new(parent.clone());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
-        let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
+        let child = store
+            .access_keys
+            .create_key("child", rights, provenance)
+            .await
+            .unwrap()
+            .id;
         // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it
         // immediately.
         let child_rate = async || {
@@ -138,7 +146,15 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
                 .await;
             for store in &stores {
                 assert_eq!(rate(store).await, local);
-                assert_eq!(store.key_uncached(&child).await.unwrap().map(|key| key.rate), local);
+                assert_eq!(
+                    store
+                        .access_keys
+                        .key_uncached(&child)
+                        .await
+                        .unwrap()
+                        .map(|key| key.rate),
+                    local
+                );
             }
             local
         };
@@ -148,26 +164,31 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
             requests: Some(5),
             bytes: None,
         };
-        store.set_key_rate_limit(parent.as_str(), limit).await.unwrap();
+        store.access_keys.set_rate_limit(parent.as_str(), limit).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
-        store.set_key_expiry(child.as_str(), Some(86_400)).await.unwrap();
-        store.set_key_expiry(parent.as_str(), Some(0)).await.unwrap();
+        store
+            .access_keys
+            .set_expiry(child.as_str(), Some(86_400))
+            .await
+            .unwrap();
+        store.access_keys.set_expiry(parent.as_str(), Some(0)).await.unwrap();
         assert_eq!(child_rate().await, None, "the earlier expiry applies");
-        store.set_key_expiry(parent.as_str(), None).await.unwrap();
+        store.access_keys.set_expiry(parent.as_str(), None).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
         let successor = AccessKey("successor".to_owned());
         store
+            .buckets
             .change_permission(&name, &successor, RightChange::Own)
             .await
             .unwrap();
         assert_eq!(child_rate().await, None, "the parent no longer owns the bucket");
-        store.delete_key(parent.as_str()).await.unwrap();
+        store.access_keys.delete_key(parent.as_str()).await.unwrap();
         assert_eq!(child_rate().await, None);
-        assert!(store.list_effective_keys().await.unwrap()[0].suspended);
+        assert!(store.access_keys.list_effective_keys().await.unwrap()[0].key.suspended);
 
-        store.detach_key(child.as_str()).await.unwrap();
+        store.access_keys.detach_key(child.as_str()).await.unwrap();
         assert_eq!(child_rate().await, Some(Rate::default()));
     });
 }

@@ -24,7 +24,7 @@ const HOLD: LockChange = LockChange::LegalHold(true);
 /// A bucket with Object Lock, whose object `a` is encrypted with the key `office`.
 async fn start(simulation: Simulation) -> Cluster {
     let cluster = Cluster::start(simulation).await;
-    cluster.stores[0].create_encryption_key("office").await.unwrap();
+    cluster.stores[0].encryption_keys.create("office").await.unwrap();
     enable_object_lock(&cluster.stores[0], &cluster.bucket).await;
     put_encrypted(&cluster, "office").await.unwrap();
     cluster
@@ -92,7 +92,7 @@ fn a_legal_hold_protects_only_the_key_of_its_version() {
     Simulation::run(2, |simulation| async move {
         let cluster = start(simulation).await;
         lock(&cluster, HOLD).await.unwrap();
-        cluster.stores[0].create_encryption_key("other").await.unwrap();
+        cluster.stores[0].encryption_keys.create("other").await.unwrap();
         put_encrypted(&cluster, "other").await.unwrap();
         cluster.stores[1].delete_encryption_key("other").await.unwrap();
         assert!(rejection(&cluster).await.contains("has a legal hold"));
@@ -152,14 +152,14 @@ fn a_noncurrent_version_keeps_its_bucket_and_its_public_acl_is_found() {
     Simulation::run(5, |simulation| async move {
         let cluster = start(simulation).await;
         let (store, origin, bucket) = (&cluster.stores[0], &cluster.origin, &cluster.bucket);
-        assert_eq!(store.find_public_object(bucket).await, Ok(PublicObjects::None));
+        assert_eq!(store.buckets.find_public_object(bucket).await, Ok(PublicObjects::None));
         let public = InternalMetadataChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
         store
             .change_internal_metadata(origin, ObjectAddress::current(bucket, &key("a")), public)
             .await
             .unwrap();
         cluster.delete("a").await.unwrap();
-        let found = store.find_public_object(bucket).await;
+        let found = store.buckets.find_public_object(bucket).await;
         assert_eq!(found, Ok(PublicObjects::Found("a".to_owned())));
         assert_eq!(
             store.delete_bucket(origin, bucket).await,

@@ -39,7 +39,8 @@ fn permission_changes_reach_all_nodes_within_the_cache_ttl() {
         for store in &stores {
             assert_eq!(access_of(store, "anna").await, Access::None);
         }
-        let change = async |name: &str, change| stores[1].change_permission(&photos(), &key(name), change).await;
+        let change =
+            async |name: &str, change| stores[1].buckets.change_permission(&photos(), &key(name), change).await;
         let steps = [
             (RightChange::AllowRead, Access::Read),
             (RightChange::AllowWrite, Access::ReadWrite),
@@ -94,6 +95,7 @@ fn concurrent_permission_change_does_not_revive_a_deleted_bucket() {
                     .sleep(Duration::from_micros(400) * u32::try_from(seed).unwrap())
                     .await;
                 stores[1]
+                    .buckets
                     .change_permission(&photos(), &key("anna"), RightChange::AllowRead)
                     .await
             };
@@ -139,7 +141,11 @@ fn permission_to_create_buckets_can_be_granted_without_changing_the_secret() {
                 .bucket_creation
         };
         assert_eq!(creation(&stores[0]).await, BucketCreation::Denied);
-        let key = stores[0].set_creates_buckets(anna.id.as_str(), true).await.unwrap();
+        let key = stores[0]
+            .access_keys
+            .set_creates_buckets(anna.id.as_str(), true)
+            .await
+            .unwrap();
         assert!(key.creates_buckets);
         assert_eq!(creation(&stores[0]).await, BucketCreation::Allowed);
         assert_eq!(
@@ -161,6 +167,7 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
             let bucket = store.create_bucket(&origin, &bucket_name, None).await.unwrap();
             if number % 50 == 1 {
                 store
+                    .buckets
                     .add_alias(&bucket, &name(format!("{bucket_name}-alias")))
                     .await
                     .unwrap();
@@ -176,7 +183,7 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
             assert_eq!(page.map(|page| page.buckets.len()), Some(1), "the first names suffice");
         }
         for caller in [&many, &few, &none] {
-            let all_buckets = store.buckets_of(caller).await.unwrap();
+            let all_buckets = store.buckets.buckets_of(caller).await.unwrap();
             for mut scan in [
                 scan("", 7),
                 scan("", 10_000),

@@ -27,7 +27,7 @@ async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, bytes: usize
 async fn bucket_with(store: &ClusterStore, quota: Quota) -> BucketInfo {
     let name = BucketName::parse("bucket").unwrap();
     let bucket = store.create_bucket(&origin(), &name, None).await.unwrap();
-    store.set_quota(&bucket, &quota).await.unwrap();
+    store.buckets.set_quota(&bucket, &quota).await.unwrap();
     bucket
 }
 
@@ -137,7 +137,7 @@ fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
                 .await
                 .unwrap();
             assert_eq!(put(&store, &bucket, "instead", 100).await, Ok(()));
-            store.set_quota(&bucket, &Quota::default()).await.unwrap();
+            store.buckets.set_quota(&bucket, &Quota::default()).await.unwrap();
             assert_eq!(put(&store, &bucket, "more", 100).await, Ok(()));
         });
     }
@@ -163,7 +163,11 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
             let body = Body::from_bytes(Bytes::from(vec![7; PART]));
             parts.push(store.put_part(&origin, &bucket, &target, body).await.unwrap());
         }
-        store.set_quota(&bucket, &bytes_quota(PART as u64 + 1)).await.unwrap();
+        store
+            .buckets
+            .set_quota(&bucket, &bytes_quota(PART as u64 + 1))
+            .await
+            .unwrap();
         let complete = |parts: &[PartInfo]| {
             let to_named_part = |part: &PartInfo| NamedPart {
                 number: part.number,

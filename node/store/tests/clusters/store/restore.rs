@@ -290,7 +290,7 @@ fn write_of_a_client_during_a_restore_is_never_replaced() {
 fn failed_key_is_reported_and_does_not_stop_the_others() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::with_restorable_bucket(simulation).await;
-        cluster.stores[0].create_encryption_key("office").await.unwrap();
+        cluster.stores[0].encryption_keys.create("office").await.unwrap();
         let (id, bucket_key, context) = ("office".to_owned(), false, None);
         let (metadata, body_key) = cluster
             .seal(

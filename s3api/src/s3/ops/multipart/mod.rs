@@ -42,7 +42,7 @@ pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S
     acl::record_owner(&request, &bucket, &mut new_upload.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut new_upload.metadata).await?;
     import::apply_time(server, &request, &mut new_upload.metadata).await?;
-    encryption::seal(server, &request, &bucket, &mut new_upload.metadata).await?;
+    encryption::seal(server, &request, &bucket, &mut new_upload.metadata, None).await?;
     UploadContext::record(&request.headers, &mut new_upload.metadata);
     let metadata = new_upload.metadata.clone();
     let upload = server.store.create_upload(&origin, &bucket, &key, new_upload).await?;

@@ -65,18 +65,9 @@ fn defaults(server: &ServerState, request: &S3Request, bucket: &BucketInfo) -> O
     bucket_defaults.or_else(|| server.config.default_encryption.clone())
 }
 
-/// Selects the encryption of a new object or upload, records it in the metadata, and returns the data key.
+/// Selects the encryption of a new object or upload, records it in the metadata, and returns the data key. A copy
+/// reuses the data key of its `source` if both are encrypted in the same way.
 pub(crate) async fn seal(
-    server: &ServerState,
-    request: &S3Request,
-    bucket: &BucketInfo,
-    metadata: &mut Metadata,
-) -> Result<Option<BodyKey>, S3Error> {
-    seal_copy(server, request, bucket, metadata, None).await
-}
-
-/// Like [`seal`], for a copy. The copy reuses the data key of its source if both are encrypted in the same way.
-pub(crate) async fn seal_copy(
     server: &ServerState,
     request: &S3Request,
     bucket: &BucketInfo,
@@ -225,7 +216,7 @@ pub(crate) async fn unlock(
         .map_err(decryption_error)?;
     reader.unlock(key.clone())?;
     if let Some(customer) = customer {
-        // The MD5 is not always stored, and `seal_copy` compares it.
+        // The MD5 is not always stored, and `seal` compares it.
         let md5 = customer.md5().to_owned();
         seal.method = Method::Customer { md5 };
     }
@@ -235,15 +226,6 @@ pub(crate) async fn unlock(
 /// Returns the metadata of an object, with its checksums if the request can decrypt them. Call [`verify_customer_key`]
 /// once the caller is authorised: it reports a customer key that is invalid, wrong or missing.
 pub(crate) async fn head(
-    server: &ServerState,
-    request: &S3Request,
-    address: ObjectAddress<'_>,
-) -> Result<ObjectInfo, StoreError> {
-    head_in_mode(server, request, address, None).await
-}
-
-/// Like [`head`], for a request that may have a read mode.
-pub(crate) async fn head_in_mode(
     server: &ServerState,
     request: &S3Request,
     address: ObjectAddress<'_>,

@@ -128,7 +128,7 @@ fn bucket_is_formerly_coded_only_after_a_switch_back_to_copies() {
         let cluster = Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await;
         for (is_coded, expected) in [(false, 0), (true, 0), (false, 1), (true, 0)] {
             cluster.set_coded(is_coded).await;
-            let buckets = cluster.nodes[1].store.formerly_coded_buckets().await.unwrap();
+            let buckets = cluster.nodes[1].store.buckets.formerly_coded_buckets().await.unwrap();
             assert_eq!(buckets.len(), expected);
         }
     });

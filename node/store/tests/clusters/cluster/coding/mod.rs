@@ -70,7 +70,8 @@ impl Cluster {
     async fn set_coded(&self, is_coded: bool) {
         self.nodes[self.running()]
             .store
-            .set_bucket_coded("bucket", is_coded)
+            .buckets
+            .set_coded("bucket", is_coded)
             .await
             .unwrap();
     }

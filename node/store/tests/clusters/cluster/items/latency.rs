@@ -122,7 +122,12 @@ fn active_key_is_not_used_beyond_the_ttl() {
                 client.cluster.isolate(0);
             }
             let nodes = &client.cluster.nodes;
-            let (_, secret) = nodes[1].store.rotate_key(client.key.as_str()).await.unwrap();
+            let (_, secret) = nodes[1]
+                .store
+                .access_keys
+                .rotate_key(client.key.as_str())
+                .await
+                .unwrap();
             client.simulation.sleep(2 * SECOND).await;
             let credential = nodes[0]
                 .store
@@ -154,7 +159,12 @@ fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() 
             .unwrap();
         // The lookup of a child key continues for a round trip after it has read the secret.
         let (rights, provenance) = (KeyRights::default(), Provenance::child(key.as_str(), &bucket));
-        let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
+        let child = store
+            .access_keys
+            .create_key("child", rights, provenance)
+            .await
+            .unwrap()
+            .id;
         for delay in (0..14).map(|step| step * ROUND_TRIP / 2) {
             store.signer(&child).await.unwrap();
             simulation.sleep(SECOND).await;
@@ -162,7 +172,7 @@ fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() 
                 simulation.sleep(delay).await;
                 store.signer(&child).await.unwrap();
             };
-            let (rotation, ()) = tokio::join!(store.rotate_key(child.as_str()), start_refresh);
+            let (rotation, ()) = tokio::join!(store.access_keys.rotate_key(child.as_str()), start_refresh);
             simulation.sleep(2 * ROUND_TRIP).await;
             assert_eq!(
                 store.signer(&child).await.unwrap().unwrap().credential.secret,

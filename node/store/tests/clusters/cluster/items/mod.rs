@@ -257,6 +257,7 @@ fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
         }
         let usage = cluster.nodes[1]
             .store
+            .buckets
             .usage(std::slice::from_ref(&cluster.bucket))
             .await;
         let usage = usage[&cluster.bucket.id];
@@ -307,6 +308,7 @@ fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
         let (objects, bytes) = (Some(3), Some(10));
         cluster.nodes[0]
             .store
+            .buckets
             .set_quota(&cluster.bucket, &Quota { objects, bytes })
             .await
             .unwrap();
@@ -332,6 +334,7 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
         let (objects, bytes) = (None, Some(5));
         cluster.nodes[0]
             .store
+            .buckets
             .set_quota(&cluster.bucket, &Quota { objects, bytes })
             .await
             .unwrap();

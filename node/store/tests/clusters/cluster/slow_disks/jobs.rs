@@ -222,7 +222,7 @@ impl SlowCluster {
         let layout = (self.cluster).layout_on(&OWNERS, |requirements| requirements.set_code(Some(Code::ALL[0])));
         self.cluster.decide_layout(layout).await;
         let store = &self.cluster.nodes[0].store;
-        store.set_bucket_coded("bucket0", true).await.unwrap();
+        store.buckets.set_coded("bucket0", true).await.unwrap();
         let has_copy = |node: usize| {
             copies
                 .iter()

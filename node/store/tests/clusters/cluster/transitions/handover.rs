@@ -307,7 +307,7 @@ fn replica_that_missed_a_move_supplies_a_body_that_the_new_shard_has_lost() {
         let offline = (0..4).find(has_row).unwrap();
         let others: Vec<usize> = (0..4).filter(|node| *node != offline).collect();
         let store = &cluster.nodes[others[0]].store;
-        store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+        store.sharding.split(&cluster.bucket, Some(&key("m"))).await.unwrap();
         cluster.nodes[offline].process.crash();
         cluster.await_split(&simulation, others[0]).await;
         cluster.corrupt_named(&others, INLINE_BODIES, "stern");

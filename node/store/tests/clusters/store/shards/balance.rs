@@ -43,7 +43,7 @@ impl Cluster {
 
     async fn map(&self) -> ShardMap {
         let up = self.nodes.iter().position(|node| node.is_up()).unwrap();
-        self.stores[up].shard_map(&self.bucket).await.unwrap()
+        self.stores[up].sharding.map(&self.bucket).await.unwrap()
     }
 }
 
@@ -93,7 +93,8 @@ fn another_replica_finishes_the_move_of_a_failed_planner() {
         let other = (planner + 1) % NODES;
         let boundary = key("m");
         cluster.stores[other]
-            .split_shard(&cluster.bucket, Some(&boundary))
+            .sharding
+            .split(&cluster.bucket, Some(&boundary))
             .await
             .unwrap();
         cluster.sleep(INTERVAL * 60).await;

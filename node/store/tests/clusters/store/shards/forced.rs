@@ -107,7 +107,7 @@ impl Disaster {
     }
 
     async fn split(&self) -> ShardMap {
-        let split = self.store().split_shard(&self.cluster.bucket, Some(&key("m"))).await;
+        let split = self.store().sharding.split(&self.cluster.bucket, Some(&key("m"))).await;
         split.unwrap()
     }
 
@@ -222,7 +222,11 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
             assert!(replicas.iter().any(survives), "this seed loses the new shard");
             if is_merge {
                 disaster.advance(map, 3).await;
-                let merge = disaster.store().merge_shards(&disaster.cluster.bucket, &key("m")).await;
+                let merge = disaster
+                    .store()
+                    .sharding
+                    .merge(&disaster.cluster.bucket, &key("m"))
+                    .await;
                 map = merge.unwrap();
             }
             disaster.advance(map, stages).await;
@@ -238,7 +242,7 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
                 disaster.cluster.list_keys_and_sizes(disaster.stale, "", 2).await,
                 expected
             );
-            let map = disaster.store().shard_map(&disaster.cluster.bucket).await.unwrap();
+            let map = disaster.store().sharding.map(&disaster.cluster.bucket).await.unwrap();
             assert_eq!(disaster.advance(map, 3).await.current_move(), None);
             assert_eq!(
                 disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
@@ -261,7 +265,11 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
             let mut map = disaster.split().await;
             if is_merge {
                 disaster.advance(map, 3).await;
-                let merge = disaster.store().merge_shards(&disaster.cluster.bucket, &key("m")).await;
+                let merge = disaster
+                    .store()
+                    .sharding
+                    .merge(&disaster.cluster.bucket, &key("m"))
+                    .await;
                 map = merge.unwrap();
             }
             let moving = disaster.advance(map, 1).await.current_move().cloned().unwrap();
@@ -301,11 +309,19 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
         let object = ObjectAddress::current(&bucket, &name);
         disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
-        assert!(disaster.store().settings_uncached(&bucket).await.unwrap().is_empty());
+        assert!(
+            disaster
+                .store()
+                .buckets
+                .settings_uncached(&bucket)
+                .await
+                .unwrap()
+                .is_empty()
+        );
 
         disaster.reconcile().await;
         assert_eq!(disaster.get("a").await.unwrap(), b"locked");
-        let settings = disaster.store().settings_uncached(&bucket).await.unwrap();
+        let settings = disaster.store().buckets.settings_uncached(&bucket).await.unwrap();
         assert_eq!(settings.versioning(), Versioning::Enabled);
         assert_eq!(settings.object_lock(), Some(ObjectLock::default()));
     });

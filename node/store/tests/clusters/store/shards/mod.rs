@@ -50,13 +50,17 @@ impl Cluster {
     /// The last node starts and drives moves, so the others keep stale maps.
     async fn split(&self, boundary: &str) -> ShardMap {
         let split = self.stores[NODES - 1]
-            .split_shard(&self.bucket, Some(&key(boundary)))
+            .sharding
+            .split(&self.bucket, Some(&key(boundary)))
             .await;
         split.unwrap()
     }
 
     async fn merge(&self, boundary: &str) -> ShardMap {
-        let merge = self.stores[NODES - 1].merge_shards(&self.bucket, &key(boundary)).await;
+        let merge = self.stores[NODES - 1]
+            .sharding
+            .merge(&self.bucket, &key(boundary))
+            .await;
         merge.unwrap()
     }
 

@@ -87,8 +87,11 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
             }
             // Replicas do not report the end of a move, so a node learns of it only when it next reads the bucket's
             // row.
-            cluster.stores[4].shard_map(&cluster.bucket).await.unwrap();
-            let usage = cluster.stores[4].usage(std::slice::from_ref(&cluster.bucket)).await;
+            cluster.stores[4].sharding.map(&cluster.bucket).await.unwrap();
+            let usage = cluster.stores[4]
+                .buckets
+                .usage(std::slice::from_ref(&cluster.bucket))
+                .await;
             let usage = usage[&cluster.bucket.id];
             let has_overlap = map.current_move().is_some_and(|moving| moving.overlap.is_some());
             assert_eq!(usage.is_exact, !has_overlap);
@@ -110,11 +113,14 @@ fn the_source_removes_the_range_that_has_moved_and_usage_follows_it() {
         for number in 0..20 {
             cluster.put(&format!("{number:02}"), b"content").await.unwrap();
         }
-        let split = cluster.stores[NODES - 1].split_shard(&cluster.bucket, None).await;
+        let split = cluster.stores[NODES - 1].sharding.split(&cluster.bucket, None).await;
         let map = cluster.finish(split.unwrap()).await;
         cluster.sleep(Duration::from_secs(5)).await;
         // This node has never read the map.
-        let usage = cluster.stores[1].usage(std::slice::from_ref(&cluster.bucket)).await[&cluster.bucket.id];
+        let usage = cluster.stores[1]
+            .buckets
+            .usage(std::slice::from_ref(&cluster.bucket))
+            .await[&cluster.bucket.id];
         assert_eq!((usage.objects, usage.is_exact), (20, true));
         assert_eq!(map.shards()[1].start, b"1");
         for shard in map.shards() {
@@ -256,6 +262,7 @@ fn lifecycle_rules_and_quotas_apply_to_all_shards() {
         cluster.finish(cluster.split("m").await).await;
         let (objects, bytes) = (Some(3), None);
         let set = cluster.stores[0]
+            .buckets
             .set_quota(&cluster.bucket, &Quota { objects, bytes })
             .await;
         assert_eq!((set, cluster.put("z", b"3").await), (Ok(()), Ok(())));
@@ -335,23 +342,24 @@ fn impossible_requests_to_split_or_merge_name_their_cause() {
     Simulation::run(9, |simulation| async move {
         let three_nodes = Cluster::start(simulation).await;
         let split = three_nodes.stores[0]
-            .split_shard(&three_nodes.bucket, Some(&key("m")))
+            .sharding
+            .split(&three_nodes.bucket, Some(&key("m")))
             .await;
         assert_eq!(split, Err(ShardError::FullyReplicated));
     });
     Simulation::run(9, |simulation| async move {
         let cluster = Cluster::sharded(simulation).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
-        assert_eq!(store.split_shard(bucket, None).await, Err(ShardError::TooFewKeys));
+        assert_eq!(store.sharding.split(bucket, None).await, Err(ShardError::TooFewKeys));
         let copying = cluster.split("m").await;
         assert_eq!(
-            store.split_shard(bucket, Some(&key("x"))).await,
+            store.sharding.split(bucket, Some(&key("x"))).await,
             Err(ShardError::Moving)
         );
         cluster.finish(copying).await;
         let exists = ShardError::BoundaryExists("m".to_owned());
-        assert_eq!(store.split_shard(bucket, Some(&key("m"))).await, Err(exists));
+        assert_eq!(store.sharding.split(bucket, Some(&key("m"))).await, Err(exists));
         let missing = ShardError::NoSuchBoundary("x".to_owned());
-        assert_eq!(store.merge_shards(bucket, &key("x")).await, Err(missing));
+        assert_eq!(store.sharding.merge(bucket, &key("x")).await, Err(missing));
     });
 }

@@ -48,7 +48,7 @@ fn a_write_that_spans_a_force_does_not_reach_a_shard_that_has_lost_its_fence() {
         disaster.isolate_stale().await;
         // Another node splits the bucket, so the writer keeps the map with one shard.
         let (mover, bucket) = (&disaster.cluster.stores[disaster.lost[0]], &disaster.cluster.bucket);
-        let mut map = mover.split_shard(bucket, Some(&key("m"))).await.unwrap();
+        let mut map = mover.sharding.split(bucket, Some(&key("m"))).await.unwrap();
         while let Some(moving) = map.current_move() {
             map = mover.sharding.advance(&map, moving).await.unwrap();
         }
@@ -103,10 +103,10 @@ fn a_stage_of_a_move_that_spans_a_force_is_repeated() {
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
             let stage = store.sharding.advance(&map, map.current_move().unwrap());
             assert!(disaster.force_during(stage).await.is_err());
-            assert_eq!(store.shard_map(bucket).await.unwrap(), map);
+            assert_eq!(store.sharding.map(bucket).await.unwrap(), map);
 
             disaster.reconcile().await;
-            let map = store.shard_map(bucket).await.unwrap();
+            let map = store.sharding.map(bucket).await.unwrap();
             assert_eq!(disaster.advance(map, 3).await.current_move(), None);
             let expected = ["a", "z"].map(|name| (name.to_owned(), 6));
             assert_eq!(

@@ -36,7 +36,7 @@ fn a_rebuild_merges_an_object_whose_body_is_lost() {
             }
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
             let map = match is_merge {
-                true => store.merge_shards(bucket, &key("m")).await.unwrap(),
+                true => store.sharding.merge(bucket, &key("m")).await.unwrap(),
                 false => disaster.split().await,
             };
             disaster.advance(map, 1).await;

@@ -42,7 +42,7 @@ impl Disaster {
     async fn split_until(&self, is_suitable: impl Fn(&[usize]) -> bool) -> ShardId {
         for letter in 'b'..'z' {
             let boundary = key(&letter.to_string());
-            let map = self.store().split_shard(&self.cluster.bucket, Some(&boundary)).await;
+            let map = self.store().sharding.split(&self.cluster.bucket, Some(&boundary)).await;
             let map = self.advance(map.unwrap(), 3).await;
             let shard = map.shards().last().unwrap().id;
             if is_suitable(&self.cluster.replicas_of(shard)) {
@@ -66,21 +66,24 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             disaster.reconcile().await;
             disaster.set(Setting::Tagging, Some("a=b")).await;
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
-            let other_rules = store.confirm_lifecycle(bucket, RULES.replace("old", "new")).await;
+            let other_rules = store
+                .buckets
+                .confirm_lifecycle(bucket, RULES.replace("old", "new"))
+                .await;
             assert_eq!(other_rules, Err(StoreError::PreconditionFailed));
             disaster.spawn_lifecycle_workers();
             disaster.cluster.sleep(SYNC_TIME).await;
             assert_eq!(disaster.get("old").await.unwrap(), b"kept");
             let observer = &disaster.cluster.stores[disaster.stale];
-            assert_eq!(observer.paused_lifecycles(), std::slice::from_ref(&bucket.name));
+            assert_eq!(observer.buckets.paused_lifecycles(), std::slice::from_ref(&bucket.name));
 
             match is_written_again {
                 true => disaster.set(Setting::Lifecycle, Some(RULES)).await,
-                false => store.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap(),
+                false => store.buckets.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap(),
             }
             disaster.cluster.sleep(SYNC_TIME).await;
             assert_eq!(disaster.get("old").await, Err(StoreError::NoSuchKey));
-            assert!(observer.paused_lifecycles().is_empty());
+            assert!(observer.buckets.paused_lifecycles().is_empty());
         });
     }
 }
@@ -183,7 +186,7 @@ fn the_check_before_emptying_a_bucket_finds_a_later_shard_without_a_quorum() {
         for node in others(&disaster.cluster.replicas_of(shard)) {
             disaster.cluster.nodes[node].crash();
         }
-        assert!(store.shard_map(bucket).await.is_ok());
+        assert!(store.sharding.map(bucket).await.is_ok());
         assert!(store.require_all_shards(bucket).await.is_err());
     });
 }
