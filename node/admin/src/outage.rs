@@ -57,7 +57,7 @@ impl OperatorKeyCache {
 
     /// An operator key that has not expired, as far as this node knows.
     pub(crate) fn find(&self, context: &AdminContext, id: &AccessKey) -> Option<(KeySummary, Credential)> {
-        let replica_key = context.store().access_keys.stale_key(id);
+        let replica_key = context.access_keys().stale_key(id);
         let (key, secret) = replica_key.unwrap_or_else(|| self.recent(id, context.uptime()))?;
         let credential = Credential {
             secret,

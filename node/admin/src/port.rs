@@ -162,10 +162,10 @@ impl AdminPages {
     async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let AdminPages(context, operators, ..) = self;
         if !is_diagnostic(&request.method, request.uri.path()) {
-            return context.store().access_keys.key_uncached(id).await;
+            return context.access_keys().key_uncached(id).await;
         }
         let read = async {
-            let key = context.store().access_keys.key_uncached(id).await?;
+            let key = context.access_keys().key_uncached(id).await?;
             // Policies cannot be read during an outage, so a key that has any is not recorded.
             let signer = context
                 .store()

@@ -104,7 +104,7 @@ impl NodeBuilder {
             peers: members.filter(|member| *member != key).collect(),
             peer_logs,
         };
-        let trust = PeerTrust::tracked(env.clone(), incarnation, opened.start_counter, &limits);
+        let trust = PeerTrust::new(env.clone(), incarnation, opened.start_counter, &limits);
         let peer = Peer {
             me: id,
             knowledge: Knowledge::of(layout),
@@ -216,9 +216,9 @@ impl AssembledNode {
         let layouts = self.coordinator.layouts().clone();
         let track_layouts = depend_on_active_layouts(self.trust.clone(), layouts, self.key);
         let report = on_gc_round.clone();
-        let block_gc = Collector::new(coordinator()).run_reporting(move |round| report(GcRound::Blocks(round)));
+        let block_gc = Collector::new(coordinator()).run(move |round| report(GcRound::Blocks(round)));
         let report = move |round| on_gc_round(GcRound::Tombstones(round));
-        let tombstone_gc = TombstoneGc::new(coordinator()).run_reporting(report);
+        let tombstone_gc = TombstoneGc::new(coordinator()).run(report);
         let event_peers = Arc::new(EventPeers::new(&self.coordinator));
         let progress = Arc::new(WebhookProgress::new(coordinator()));
         let sender = events::Sender::new(self.events.clone(), self.region.clone(), event_peers, progress);

@@ -39,6 +39,18 @@ pub struct Query {
     pub limit: usize,
 }
 
+impl Query {
+    /// A listing from the first key with this prefix, without a delimiter.
+    pub fn first_page(prefix: &str, limit: usize) -> Self {
+        Query {
+            prefix: prefix.to_owned(),
+            delimiter: None,
+            from: UploadBound::Key(Bound::Unbounded),
+            limit,
+        }
+    }
+}
+
 /// A page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing<T> {

@@ -137,7 +137,7 @@ pub struct PutObject {
 }
 
 /// A request to copy an object.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyObject {
     /// The metadata of the copy. The S3 server has already applied the `COPY` or `REPLACE` directive.
     pub metadata: Metadata,

@@ -139,6 +139,15 @@ pub struct UploadInfo {
 }
 
 impl Scan {
+    /// A scan from the first key with this prefix.
+    pub fn first_page(prefix: &str, limit: usize) -> Self {
+        Scan {
+            prefix: prefix.to_owned(),
+            from: Bound::Unbounded,
+            limit,
+        }
+    }
+
     /// Whether `key` has the prefix and is within the bound.
     pub fn matches(&self, key: &str) -> bool {
         let after = match &self.from {
@@ -151,6 +160,15 @@ impl Scan {
 }
 
 impl UploadScan {
+    /// A scan from the first key with this prefix.
+    pub fn first_page(prefix: &str, limit: usize) -> Self {
+        UploadScan {
+            prefix: prefix.to_owned(),
+            from: UploadBound::Key(Bound::Unbounded),
+            limit,
+        }
+    }
+
     /// Whether the upload `id` of `key` has the prefix and is within the bound.
     pub fn matches(&self, key: &str, id: &UploadId) -> bool {
         let after = match &self.from {

@@ -98,7 +98,7 @@ pub(crate) async fn route(
         }
         (Method::POST, ["v1", "notifications", name, "test"]) => Ok(to_json(&destinations::test(context, name).await?)),
         (Method::DELETE, ["v1", "notifications", name]) => Ok(to_json(&destinations::remove(context, name).await?)),
-        (Method::GET, ["v1", "export", "keys"]) => Ok(to_json(&context.store().access_keys.list_key_reports().await?)),
+        (Method::GET, ["v1", "export", "keys"]) => Ok(to_json(&context.access_keys().list_key_reports().await?)),
         (Method::POST, ["v1", "export", "secrets"]) => Ok(to_json(&export::secrets(context, actor).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
@@ -152,7 +152,7 @@ pub(crate) async fn route(
             storage_coordinator(context)?.replica.repairs().scrub_now();
             Ok(to_json(&()))
         }
-        (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().access_keys.list_effective_keys().await?)),
+        (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.access_keys().list_effective_keys().await?)),
         (Method::POST, ["v1", "keys"]) => create_key(context, actor, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import"]) => import(context, arrival, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, arrival, parse_body(body)?).await,
@@ -163,9 +163,7 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "keys", id, "expiry"]) => {
             let KeyExpiry { expires_ms } = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(
-                &context.store().access_keys.set_expiry_time(&id, expires_ms).await?,
-            ))
+            Ok(to_json(&context.access_keys().set_expiry_time(&id, expires_ms).await?))
         }
         (Method::POST, ["v1", "keys", id, "import-secret"]) => {
             import_secret(context, arrival, &resolve_key_id(context, id).await?, parse_body(body)?).await
@@ -179,16 +177,16 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "keys", id, "end"]) => {
             let NewKeyEnd { after_s } = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(&context.store().access_keys.set_expiry(&id, after_s).await?))
+            Ok(to_json(&context.access_keys().set_expiry(&id, after_s).await?))
         }
         (Method::POST, ["v1", "keys", id, "rate"]) => {
             let rate = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(&context.store().access_keys.set_rate_limit(&id, rate).await?))
+            Ok(to_json(&context.access_keys().set_rate_limit(&id, rate).await?))
         }
         (Method::POST, ["v1", "keys", id, "detach"]) => {
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(&context.store().access_keys.detach_key(&id).await?))
+            Ok(to_json(&context.access_keys().detach_key(&id).await?))
         }
         (Method::GET, ["v1", "keys", id]) => key_state::show(context, &resolve_key_id(context, id).await?).await,
         (Method::POST, ["v1", "keys", id, "disable"]) => {
@@ -199,7 +197,7 @@ pub(crate) async fn route(
         }
         (Method::DELETE, ["v1", "keys", id]) => {
             let id = resolve_key_id(context, id).await?;
-            context.store().access_keys.delete_key(&id).await?;
+            context.access_keys().delete_key(&id).await?;
             Ok(to_json(&()))
         }
         (Method::GET, ["v1", "keys", id, "policies"]) => {
@@ -425,7 +423,7 @@ pub fn check_key_name(name: &str) -> Result<(), AdminError> {
 
 /// Returns the ID of the access key that a percent-encoded path segment refers to, by ID or by name.
 async fn resolve_key_id(context: &AdminContext, encoded: &str) -> Result<String, AdminError> {
-    let keys = context.store().access_keys.list_keys().await?;
+    let keys = context.access_keys().list_keys().await?;
     Ok(key_names::find(&keys, &percent_decode(encoded), None)?.id.clone())
 }
 
@@ -453,7 +451,7 @@ async fn change_key(context: &AdminContext, id: &str, request: &NewKeyRights) ->
 }
 
 async fn renew_key(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
-    let (key, secret) = context.store().access_keys.rotate_key(id).await?;
+    let (key, secret) = context.access_keys().rotate_key(id).await?;
     Ok(to_json(&KeySecret {
         id: key.id,
         name: key.name,

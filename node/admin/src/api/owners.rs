@@ -75,7 +75,7 @@ pub(crate) async fn route(
 /// The bucket of that name, if the key owns it now. The error does not reveal whether the bucket exists.
 async fn owned_bucket(context: &AdminContext, key: &str, name: &str) -> Result<BucketInfo, AdminError> {
     let found = match BucketName::parse(name) {
-        Ok(name) => context.store().buckets.bucket_uncached(&name).await?,
+        Ok(name) => context.buckets().bucket_uncached(&name).await?,
         Err(_) => None,
     };
     found.filter(|bucket| bucket.owner.as_str() == key).ok_or_else(|| {

@@ -150,7 +150,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
 async fn recoded_buckets_note(context: &AdminContext) -> Option<String> {
     let buckets = match context.stuck() {
         Some(_) => None,
-        None => context.store().buckets.coded_buckets().await.ok(),
+        None => context.buckets().coded_buckets().await.ok(),
     };
     let names = match buckets {
         Some(buckets) if buckets.is_empty() => return None,

@@ -33,6 +33,8 @@ use trellis_spec::layout::{LayoutVersion, Member};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{BlockFiles, DiskRows, OpenReport};
 use trellis_store::ClusterStore;
+use trellis_store::access::keys::AccessKeys;
+use trellis_store::buckets::Buckets;
 
 use super::health::{Quorums, UnavailablePartitions};
 use super::local::setup_variables::SetupVariables;
@@ -167,6 +169,16 @@ impl AdminContext {
     /// The node's object store.
     pub fn store(&self) -> &ClusterStore {
         &self.inner.components.store
+    }
+
+    /// The buckets of the store.
+    pub fn buckets(&self) -> &Buckets {
+        &self.store().buckets
+    }
+
+    /// The access keys of the store.
+    pub fn access_keys(&self) -> &AccessKeys {
+        &self.store().access_keys
     }
 
     /// The roles and identity providers.

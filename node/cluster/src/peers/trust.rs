@@ -68,8 +68,6 @@ pub struct IncarnationState {
 /// Tracks whether the peers trust this node, and whether they confirm its clock.
 pub struct PeerTrust {
     env: Env,
-    /// Whether this incarnation is the last one in the history of starts.
-    is_tracked: bool,
     peer_logs: Arc<Mutex<PeerLogs>>,
     clock: Arc<CheckedClock>,
     state: Mutex<TrustState>,
@@ -149,14 +147,7 @@ impl TrustState {
 }
 
 impl PeerTrust {
-    /// Creates the state of a node that does not record its start, like an earlier release. Prefer
-    /// [`PeerTrust::tracked`].
-    pub fn new(env: Env, start: IncarnationState, limits: &Limits) -> Arc<Self> {
-        let incarnation = env.random_u64();
-        Self::begin(env, start, incarnation, false, limits)
-    }
-
-    fn begin(env: Env, start: IncarnationState, incarnation: u64, is_tracked: bool, limits: &Limits) -> Arc<Self> {
+    fn begin(env: Env, start: IncarnationState, incarnation: u64, limits: &Limits) -> Arc<Self> {
         let IncarnationState {
             opened_at,
             peers,
@@ -176,7 +167,6 @@ impl PeerTrust {
         let clock = CheckedClock::new(env.clone(), skew_max_us, peers.clone());
         state.depend_on(vec![peers]);
         Arc::new(PeerTrust {
-            is_tracked,
             env,
             peer_logs,
             clock,

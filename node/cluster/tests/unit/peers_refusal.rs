@@ -49,21 +49,21 @@ fn duplicated_node_stays_rejected_after_a_restart() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
         let peer_logs = Arc::new(Mutex::new(PeerLogs::default()));
-        let start_node = |opened_at| {
+        let start_node = |start_counter, opened_at| {
             let (peers, peer_logs) = (PEERS.to_vec(), peer_logs.clone());
             let state = IncarnationState {
                 opened_at,
                 peers,
                 peer_logs,
             };
-            PeerTrust::new(env.clone(), state, &Limits::default())
+            PeerTrust::new(env.clone(), state, start_counter, &Limits::default())
         };
-        let original = start_node(10);
+        let original = start_node(1, 10);
         original.record_acceptance(PEERS[0]);
         original.refuse(PEERS[0], 20);
         assert!(original.is_duplicate());
         // The original's log has grown, so no peer rejects it after the restart.
-        let restarted = start_node(25);
+        let restarted = start_node(2, 25);
         restarted.record_acceptance(PEERS[0]);
         let explanation = restarted.refusal_message().unwrap();
         assert!(

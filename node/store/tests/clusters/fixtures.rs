@@ -4,8 +4,8 @@ use futures_util::TryStreamExt;
 use trellis_cluster::SINCE_IDENTITY;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{GetObject, ObjectStore, Origin, Reader};
+use trellis_s3api::object::{ObjectInfo, ObjectKey};
+use trellis_s3api::store::{GetObject, HeadObject, ObjectStore, Origin, Reader};
 use trellis_spec::layout::Member;
 use trellis_storage::{MemoryDisk, RowsConfig};
 use trellis_store::ClusterStore;
@@ -43,6 +43,10 @@ pub(crate) fn key(name: &str) -> ObjectKey {
 
 pub(crate) async fn open(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<Reader, StoreError> {
     store.get_object(GetObject::current(bucket, &key(name))).await.result
+}
+
+pub(crate) async fn head(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<ObjectInfo, StoreError> {
+    store.head_object(HeadObject::current(bucket, &key(name))).await.result
 }
 
 /// Reads the entire body of an object.

@@ -2,8 +2,6 @@
 //!
 //! A request is adapted before it is authorised, so policies apply to the key that is actually read or written.
 
-use std::ops::Bound;
-
 use hyper::header::{AUTHORIZATION, HeaderMap, USER_AGENT};
 use tracing::warn;
 
@@ -24,7 +22,6 @@ use crate::settings::compatibility::{Dialect, TAG};
 use crate::settings::{Setting, Settings, SettingsChange};
 use crate::store::HeadObject;
 use crate::store::listing::{Query, list_uploads};
-use crate::store::scan::UploadBound;
 use crate::store::versions::list_versions;
 use crate::tags::{Tag, Tags};
 
@@ -234,12 +231,7 @@ pub(super) async fn replacement_tags(
 
 /// In compatibility mode, a request for such a key would read or delete another object.
 async fn reject_leading_slashes(server: &ServerState, bucket: &BucketInfo) -> Result<(), S3Error> {
-    let query = Query {
-        prefix: "/".to_owned(),
-        delimiter: None,
-        from: UploadBound::Key(Bound::Unbounded),
-        limit: 1,
-    };
+    let query = Query::first_page("/", 1);
     // Uploads come first, so that one that completes in between is found as a version.
     let uploads = list_uploads(&*server.store, bucket, query.clone()).await?;
     let versions = list_versions(&*server.store, bucket, query).await?;

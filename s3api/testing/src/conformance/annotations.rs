@@ -116,10 +116,8 @@ impl Fixture<'_> {
         let source = check_ok("open", self.reader("a").await)?;
         let copy = CopyObject {
             metadata,
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
             annotations,
+            ..CopyObject::default()
         };
         let (store, origin, destination) = (self.store, &self.origin, key("copy"));
         let copied = store.copy_object(origin, source, &self.bucket, &destination, copy);

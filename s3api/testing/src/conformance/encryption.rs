@@ -9,7 +9,6 @@ use trellis_s3api::encryption::{BodyKey, DEFAULT_KEY, Method, Scheme, Seal};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Metadata, ObjectInfo, PART_MIN_BYTES};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, NewUpload, PutObject, Reader};
 
 use super::multipart::completion_of;
@@ -69,10 +68,8 @@ impl Fixture<'_> {
     ) -> Result<ObjectInfo, StoreError> {
         let copy = CopyObject {
             metadata,
-            condition: WriteCondition::none(),
-            checksum: None,
             key: body_key,
-            annotations: AnnotationDirective::Copy,
+            ..CopyObject::default()
         };
         let (store, origin) = (self.store, &self.origin);
         store

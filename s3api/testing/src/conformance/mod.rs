@@ -27,7 +27,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
-use trellis_s3api::store::scan::{Scan, UploadBound, UploadScan};
+use trellis_s3api::store::scan::{Scan, UploadScan};
 use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{GetObject, HeadObject, ObjectStore, Origin, PutObject, Reader};
 
@@ -214,11 +214,7 @@ impl Fixture<'_> {
                 .await;
             check_ok("delete remaining versions", deleted)?;
         }
-        let all_uploads = UploadScan {
-            prefix: String::new(),
-            from: UploadBound::Key(Bound::Unbounded),
-            limit: 1000,
-        };
+        let all_uploads = UploadScan::first_page("", 1000);
         for upload in check_ok(
             "list remaining uploads",
             self.store.scan_uploads(&self.bucket, all_uploads).await,

@@ -1,14 +1,12 @@
 //! Multipart uploads: a completion assembles exactly the listed parts, and an abort discards the upload.
 
-use std::ops::Bound;
-
 use trellis_s3api::body::Body;
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, PART_MIN_BYTES};
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
+use trellis_s3api::store::scan::{UploadId, UploadScan};
 use trellis_s3api::store::{CompleteUpload, NewUpload, PartPage, PartTarget, Rest};
 
 use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern};
@@ -101,11 +99,7 @@ impl Fixture<'_> {
     }
 
     pub(crate) async fn uploads(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        let scan = UploadScan {
-            prefix: prefix.to_owned(),
-            from: UploadBound::Key(Bound::Unbounded),
-            limit: 100,
-        };
+        let scan = UploadScan::first_page(prefix, 100);
         let page = self.store.scan_uploads(&self.bucket, scan).await?;
         Ok(page
             .entries

@@ -2,15 +2,12 @@
 //!
 //! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use trellis_s3api::body::{Body, DeclaredChecksum, Expected, stream_of};
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::error::{BodyError, StoreError};
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{CopyObject, ObjectAddress, PutObject};
 
@@ -251,9 +248,7 @@ async fn copies(fixture: Fixture<'_>) -> CaseResult {
     let copy = |condition| CopyObject {
         metadata: metadata.clone(),
         condition,
-        checksum: None,
-        key: None,
-        annotations: AnnotationDirective::Copy,
+        ..CopyObject::default()
     };
     let copy_to = |name: &'static str, condition| {
         let (fixture, copy) = (&fixture, copy(condition));
@@ -313,11 +308,8 @@ async fn checksums(fixture: Fixture<'_>) -> CaseResult {
         // A copy can use a different checksum algorithm from its source.
         let source = check_ok(name, fixture.reader("CRC32").await)?;
         let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
             checksum: Some(algorithm),
-            key: None,
-            annotations: AnnotationDirective::Copy,
+            ..CopyObject::default()
         };
         let (store, origin) = (fixture.store, &fixture.origin);
         let written = store
@@ -329,11 +321,7 @@ async fn checksums(fixture: Fixture<'_>) -> CaseResult {
             check_ok(name, written)?.checksum,
             Some(ObjectChecksum { value, kind }),
         )?;
-        let scan = Scan {
-            prefix: name.to_owned(),
-            from: Bound::Unbounded,
-            limit: 1,
-        };
+        let scan = Scan::first_page(name, 1);
         let page = check_ok(name, store.scan(&fixture.bucket, scan).await)?;
         let listed = page.entries.first().and_then(|object| object.checksum);
         check_eq(name, listed, Some((algorithm, kind)))?;

@@ -99,19 +99,11 @@ async fn storage_classes(fixture: Fixture<'_>) -> CaseResult {
         "initiate an upload",
         store.create_upload(origin, bucket, &key("a"), new_upload).await,
     )?;
-    let scan = Scan {
-        prefix: String::new(),
-        from: Bound::Unbounded,
-        limit: 10,
-    };
+    let scan = Scan::first_page("", 10);
     let objects = check_ok("scan", store.scan(bucket, scan).await)?.entries;
     let classes: Vec<Option<&str>> = objects.iter().map(|object| object.storage_class.as_deref()).collect();
     check_eq("classes of objects", classes, vec![Some("ONEZONE_IA"), None])?;
-    let scan = UploadScan {
-        prefix: String::new(),
-        from: UploadBound::Key(Bound::Unbounded),
-        limit: 10,
-    };
+    let scan = UploadScan::first_page("", 10);
     let uploads = check_ok("scan uploads", store.scan_uploads(bucket, scan).await)?.entries;
     let classes: Vec<Option<&str>> = uploads.iter().map(|upload| upload.storage_class.as_deref()).collect();
     check_eq("classes of uploads", classes, vec![Some("ONEZONE_IA")])

@@ -10,7 +10,6 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{Metadata, ObjectInfo};
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::versions::{DeleteObject, Deletion, ListedVersion, VersionBound, VersionScan};
 use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, PartTarget};
@@ -85,13 +84,7 @@ impl Fixture<'_> {
         let from = key(from);
         let object = ObjectAddress::by_id(&self.bucket, &from, version);
         let source = self.store.get_object(GetObject::new(object)).await.result?;
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
+        let copy = CopyObject::default();
         self.store
             .copy_object(&self.origin, source, &self.bucket, &key(to), copy)
             .await

@@ -1,7 +1,5 @@
 //! Server-side copies: a client opens an object, and has it written under another key.
 
-use trellis_s3api::object::Metadata;
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, GetObject, ObjectStore, Reader};
 
 use super::encryption::unlock;
@@ -63,11 +61,8 @@ impl Session {
         let value = source.info().etag.as_str().to_owned();
         let (bucket, key, origin) = (to.bucket.clone(), key(to), self.origin(None));
         let copy = CopyObject {
-            metadata: Metadata::default(),
             condition: write_condition(&condition),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
+            ..CopyObject::default()
         };
         let response = self
             .send(node, |store| async move {

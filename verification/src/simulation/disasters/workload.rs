@@ -10,10 +10,9 @@ use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{Metadata, Timestamp};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectStore, PartTarget};
 use trellis_store::ClusterStore;
@@ -183,11 +182,8 @@ impl TrackedKey {
         let body = original.ok_or("the source is not an acknowledged write")?.body.clone();
         let (bucket, key) = (self.key.bucket.name.clone(), self.key.object_key());
         let request = CopyObject {
-            metadata: Metadata::default(),
             condition: WriteCondition::default(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
+            ..CopyObject::default()
         };
         let copy = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;

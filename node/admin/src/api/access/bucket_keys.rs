@@ -153,7 +153,7 @@ async fn resolve_key(
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<KeySummary, AdminError> {
-    let (mut keys, bucket_id) = (context.store().access_keys.list_keys().await?, hex(&bucket.id.0));
+    let (mut keys, bucket_id) = (context.access_keys().list_keys().await?, hex(&bucket.id.0));
     if !matches!(actor, Actor::Owner(_)) {
         return key_names::find(&keys, id_or_name, Some(&bucket_id)).cloned();
     }

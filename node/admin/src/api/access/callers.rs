@@ -115,7 +115,7 @@ pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>,
 /// Reads the names that a `Deny` can refer to.
 #[boxed]
 pub(crate) async fn directory(context: &AdminContext) -> Result<Directory, AdminError> {
-    let (keys, groups) = tokio::try_join!(context.store().access_keys.list_key_reports(), context.store().groups())?;
+    let (keys, groups) = tokio::try_join!(context.access_keys().list_key_reports(), context.store().groups())?;
     let mut directory = Directory::default();
     for provider in context.identity().providers().await? {
         directory.providers.insert(provider.name.clone());

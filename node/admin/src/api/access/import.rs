@@ -132,8 +132,7 @@ pub(crate) async fn import_secret(
     check_key_secret(&request.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     Ok(to_json(
         &context
-            .store()
-            .access_keys
+            .access_keys()
             .import_secret(id, &Secret(request.secret), arrival)
             .await?,
     ))

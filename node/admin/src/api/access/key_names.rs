@@ -31,12 +31,12 @@ pub(crate) async fn rename(
     }
     let KeyRename { name } = parse_body(body)?;
     check_key_name(&name)?;
-    let keys = context.store().access_keys.list_key_reports().await?;
+    let keys = context.access_keys().list_key_reports().await?;
     let keys: Vec<KeySummary> = (keys.into_iter())
         .filter_map(|report| (!report.role).then_some(report.key))
         .collect();
     let key = find(&keys, &percent_decode(encoded_key), None)?;
-    Ok(context.store().access_keys.rename_key(&key.id, name).await?)
+    Ok(context.access_keys().rename_key(&key.id, name).await?)
 }
 
 /// The keys that `id_or_name` refers to. `bucket_id` is the bucket that the request is about, if there is one.

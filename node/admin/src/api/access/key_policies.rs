@@ -178,7 +178,7 @@ async fn check_admin(
     session: Option<Session>,
 ) -> Result<AccessDecision, AdminError> {
     let (summary, signer) = tokio::try_join!(
-        context.store().access_keys.key_uncached(key),
+        context.access_keys().key_uncached(key),
         context.store().session_parent(key)
     )?;
     let result = match summary.zip(signer) {

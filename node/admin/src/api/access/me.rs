@@ -118,12 +118,12 @@ impl Profile {
     ) -> Result<Profile, StoreError> {
         let Some(identity) = identity else {
             let id = AccessKey(key.id.clone());
-            let (buckets, caller) = (context.store().buckets.buckets_of(&id).await?, Caller::Key(id));
+            let (buckets, caller) = (context.buckets().buckets_of(&id).await?, Caller::Key(id));
             let mut profile = Profile::without_buckets(context, key);
             profile.buckets = buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect();
             return profile.with_storage(context).await;
         };
-        let mut buckets = context.store().buckets.all_buckets().await?;
+        let mut buckets = context.buckets().all_buckets().await?;
         let is_reachable = |bucket: &BucketInfo| key.parent.is_none() || key.is_for_bucket(&hex(&bucket.id.0));
         buckets.retain(|bucket| is_reachable(bucket) && identity.sees(bucket, facts));
         let mut profile = Profile::without_buckets(context, key);
@@ -145,8 +145,8 @@ impl Profile {
             return Ok(self);
         }
         let is_shared = |bucket: &BucketInfo| shared.contains(bucket.name.as_str());
-        let buckets = context.store().buckets.buckets_with_settings(is_shared).await?;
-        let usage = context.store().buckets.usage_with_counts(&buckets).await;
+        let buckets = context.buckets().buckets_with_settings(is_shared).await?;
+        let usage = context.buckets().usage_with_counts(&buckets).await;
         self.storage.extend(buckets.iter().map(|(bucket, settings)| MyStorage {
             bucket: bucket.name.to_string(),
             usage: usage.get(&bucket.id).map(|(usage, _)| *usage),

@@ -106,7 +106,7 @@ pub(super) async fn in_all_buckets(
     principals: &[Principal],
 ) -> Result<Vec<KeyPermission>, AdminError> {
     let mut permissions = Vec::new();
-    for (bucket, settings) in context.store().buckets.buckets_with_settings(|_| true).await? {
+    for (bucket, settings) in context.buckets().buckets_with_settings(|_| true).await? {
         permissions.extend(in_bucket(principals, &bucket, &settings, &[], context.now_ms()).await);
         yield_now().await;
     }

@@ -83,13 +83,13 @@ impl Documents {
 }
 
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
-    let settings = context.store().buckets.settings_uncached(bucket).await?;
+    let settings = context.buckets().settings_uncached(bucket).await?;
     Ok(to_json(&BucketDocuments {
         documents: Documents::from_fn(|kind| settings.get(kind.setting()).map(str::to_owned)),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(|key| key.0).collect(),
         rejects_public_policies: rejects_public_policies(bucket, &settings),
         policy_warnings: policy_warnings(bucket, &settings),
-        lifecycle_paused: context.store().buckets.is_lifecycle_paused(bucket).await?,
+        lifecycle_paused: context.buckets().is_lifecycle_paused(bucket).await?,
     }))
 }
 
@@ -99,11 +99,7 @@ pub(crate) async fn confirm_lifecycle(
     bucket: &BucketInfo,
     reviewed: ConfirmLifecycle,
 ) -> Result<Bytes, AdminError> {
-    let result = context
-        .store()
-        .buckets
-        .confirm_lifecycle(bucket, reviewed.lifecycle)
-        .await;
+    let result = context.buckets().confirm_lifecycle(bucket, reviewed.lifecycle).await;
     if result == Err(StoreError::PreconditionFailed) {
         let message = format!(
             "the lifecycle rules of bucket {} differ from those that were reviewed; review them again",

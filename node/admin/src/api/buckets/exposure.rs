@@ -96,7 +96,7 @@ pub(crate) async fn change_permission(
 
 /// Turns all settings of the public access block on or off.
 pub(crate) async fn set_block(context: &AdminContext, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, AdminError> {
-    context.store().buckets.block_public_access(bucket, blocks).await?;
+    context.buckets().block_public_access(bucket, blocks).await?;
     Ok(to_json(&buckets::describe(context, bucket).await?))
 }
 

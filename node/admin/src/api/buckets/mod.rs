@@ -220,7 +220,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
         let message = "`allow_delete` applies only with `\"content_addressed\": true`";
         return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
-    let keys = context.store().access_keys.list_keys().await?;
+    let keys = context.access_keys().list_keys().await?;
     let owner = key_names::find(&keys, &request.owner, None)?;
     owner.require_independent()?;
     let origin = Origin::new(AccessKey(owner.id.clone()));
@@ -238,12 +238,7 @@ pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
     let origin = Origin::new(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
     if deleted == Err(StoreError::BucketNotEmpty)
-        && context
-            .store()
-            .buckets
-            .settings_uncached(&bucket)
-            .await?
-            .forbids_deletion()
+        && context.buckets().settings_uncached(&bucket).await?.forbids_deletion()
     {
         let message = format!(
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
@@ -263,15 +258,14 @@ pub(super) async fn find(context: &AdminContext, name: &str) -> Result<BucketInf
 pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
     let name = bucket_name(name)?;
     let bucket = require_bucket(context, &name).await?;
-    context.store().buckets.set_quota(&bucket, &quota).await?;
+    context.buckets().set_quota(&bucket, &quota).await?;
     show(context, &bucket).await
 }
 
 pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
     context
-        .store()
-        .buckets
+        .buckets()
         .add_alias(&bucket, &alias_name(&request.alias)?)
         .await?;
     Ok(to_json(&request))
@@ -280,7 +274,7 @@ pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAl
 pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
     let alias = alias_name(alias)?;
-    let removed = context.store().buckets.remove_alias(&bucket, &alias).await;
+    let removed = context.buckets().remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message = format!(
             "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
@@ -293,7 +287,7 @@ pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str
 }
 
 async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
-    context.store().buckets.bucket_uncached(name).await?.ok_or_else(|| {
+    context.buckets().bucket_uncached(name).await?.ok_or_else(|| {
         let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
         admin_error(StatusCode::NOT_FOUND, message)
     })

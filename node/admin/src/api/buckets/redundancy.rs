@@ -98,7 +98,7 @@ pub(super) fn erasure_code(context: &AdminContext) -> Option<String> {
 pub(crate) async fn set(context: &AdminContext, actor: &Actor, name: &str, body: &[u8]) -> Result<Bytes, AdminError> {
     let preview = preview(context, actor, name, body).await?;
     let is_coded = preview.redundancy == BucketRedundancy::Coded;
-    context.store().buckets.set_coded(name, is_coded).await?;
+    context.buckets().set_coded(name, is_coded).await?;
     Ok(to_json(&preview))
 }
 
@@ -158,7 +158,7 @@ pub(crate) async fn preview(
 }
 
 async fn total_size(context: &AdminContext, buckets: &[BucketInfo]) -> Result<u64, AdminError> {
-    let usage = context.store().buckets.usage(buckets).await;
+    let usage = context.buckets().usage(buckets).await;
     buckets.iter().try_fold(0_u64, |total, bucket| {
         let usage = usage.get(&bucket.id).ok_or_else(|| {
             let name = bucket.name.as_str();

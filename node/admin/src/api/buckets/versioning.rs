@@ -175,7 +175,7 @@ pub(crate) async fn set(
     bucket: &BucketInfo,
     request: NewVersioning,
 ) -> Result<Bytes, AdminError> {
-    let current = BucketVersioning::of(&*context.store().buckets.settings_uncached(bucket).await?);
+    let current = BucketVersioning::of(&*context.buckets().settings_uncached(bucket).await?);
     current.check_change(bucket.name.as_str(), request.versioning)?;
     let versioning = match request.versioning {
         VersioningStatus::Enabled => Versioning::Enabled,

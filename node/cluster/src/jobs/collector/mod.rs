@@ -132,13 +132,8 @@ impl Collector {
         }
     }
 
-    /// Runs rounds forever.
-    pub async fn run(self) {
-        self.run_reporting(|_| {}).await;
-    }
-
-    /// Like [`Collector::run`], and passes the result of each round to `report`.
-    pub async fn run_reporting(mut self, report: impl Fn(CollectionCounts)) {
+    /// Runs rounds forever, and passes the result of each round to `report`.
+    pub async fn run(mut self, report: impl Fn(CollectionCounts)) {
         let coordinator = self.coordinator.clone();
         self.load_sweep();
         let rounds = async move {

@@ -101,13 +101,8 @@ impl TombstoneGc {
         }
     }
 
-    /// Runs rounds forever.
-    pub async fn run(self) {
-        self.run_reporting(|_| {}).await;
-    }
-
-    /// Like [`TombstoneGc::run`], and passes the result of each round to `report`.
-    pub async fn run_reporting(mut self, report: impl Fn(PurgeCounts)) {
+    /// Runs rounds forever, and passes the result of each round to `report`.
+    pub async fn run(mut self, report: impl Fn(PurgeCounts)) {
         let coordinator = self.coordinator.clone();
         let mut runner = Runner::removing(&coordinator, Job::TombstoneGc);
         loop {

@@ -56,7 +56,7 @@ pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
 impl PeerTrust {
     /// Records a start in the node's history, and creates its trust state. `start_counter` is how often the row store
     /// has been opened. Blocks until the history is durable.
-    pub fn tracked(env: Env, initial_state: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
+    pub fn new(env: Env, initial_state: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
         let start = Start {
             nonce: env.random_u64() as u32,
             number: start_counter,
@@ -68,7 +68,7 @@ impl PeerTrust {
         });
         // A node with a full disk must still start.
         let incarnation = start.incarnation(history::save(&initial_state.peer_logs));
-        Self::begin(env, initial_state, incarnation, true, limits)
+        Self::begin(env, initial_state, incarnation, limits)
     }
 
     /// Why this node must not serve, if so.
@@ -150,7 +150,7 @@ impl PeerTrust {
             let needs_check = is_later || !state.is_current_for(peer) || state.refusal.is_some();
             (state.unchecked.get(&peer).copied(), needs_check)
         };
-        let pending_reply = (needs_check && self.is_tracked).then(|| network.call(peer, Lane::Control, recall_query()));
+        let pending_reply = needs_check.then(|| network.call(peer, Lane::Control, recall_query()));
         // Waiting for the reply must not prevent the network from being dropped at shutdown.
         let weak = Arc::downgrade(&network);
         drop(network);
@@ -244,7 +244,7 @@ impl PeerTrust {
     pub(super) fn prune_history(&self) {
         let is_accepted_by_all = {
             let state = self.state();
-            self.is_tracked && state.knows_layouts && state.others.is_subset(&state.accepted_by)
+            state.knows_layouts && state.others.is_subset(&state.accepted_by)
         };
         let stored = &mut self.peer_logs().history;
         stored.update(|history| history.prune::<NodeRules>(STARTS_KEPT, is_accepted_by_all));

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits};
+use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_s3api::error::StoreError;
@@ -121,8 +121,7 @@ fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_rep
             } else {
                 cluster.delete(0, "deleted").await.unwrap();
                 for node in &cluster.nodes {
-                    let collector = Collector::new(node.coordinator.clone());
-                    node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
+                    node.start_collector();
                 }
                 simulation.sleep(300 * SECOND).await;
             }

@@ -2,7 +2,6 @@
 //!
 //! A deletion closes the bucket's [gates](trellis_spec::gate).
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,11 +32,7 @@ impl Cluster {
 
     /// The keys in a listing. Empty once the bucket is deleted.
     async fn list(&self, node: usize) -> Vec<String> {
-        let scan = Scan {
-            prefix: String::new(),
-            from: Bound::Unbounded,
-            limit: 100,
-        };
+        let scan = Scan::first_page("", 100);
         let listing = self.nodes[node].store.scan(&self.bucket, scan).await;
         let entries = listing.map(|page| page.entries).unwrap_or_default();
         entries

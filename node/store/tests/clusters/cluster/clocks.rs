@@ -10,29 +10,26 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits, TombstoneGc};
+use trellis_cluster::{Limits, TombstoneGc};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::lock::{Bypass, LockChange, Mode, Retention};
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{Metadata, Timestamp};
 use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::DeleteObject;
-use trellis_s3api::store::{
-    CompleteUpload, CopyObject, GetObject, HeadObject, NewUpload, ObjectAddress, ObjectStore, PartTarget, PutObject,
-};
+use trellis_s3api::store::{CompleteUpload, HeadObject, NewUpload, ObjectAddress, ObjectStore, PartTarget, PutObject};
 use trellis_spec::date::Trust;
 use trellis_storage::BlockName;
 use trellis_store::{ClusterStore, SecretWrapping};
 
 use super::{Cluster, INLINE_MAX_BYTES, SETTLE_TIME};
-use crate::fixtures::{key, origin};
+use crate::fixtures::{head, key, origin};
 
 const YEAR_US: i64 = 365 * 24 * 3_600_000_000;
 /// The length of a day for lifecycle rules, which run 24 times per day.
@@ -68,7 +65,7 @@ impl Cluster {
         let store = ClusterStore::new(node.coordinator.clone(), SecretWrapping::new(&[7; 32]), None);
         let store = store.with_lifecycle_day(DAY.as_secs() * 1000);
         let spawner = node.process.env().spawner;
-        spawner.spawn("collector", Box::pin(Collector::new(node.coordinator.clone()).run()));
+        node.start_collector();
         spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
         spawner.spawn("lifecycle", Box::pin(store.run_lifecycle_worker()));
     }
@@ -187,23 +184,7 @@ impl Cluster {
         assert_eq!(self.get(0, name).await, Ok(large(8)));
 
         self.put(0, "source", &large(9)).await.unwrap();
-        let store = &self.nodes[0].store;
-        let source = store
-            .get_object(GetObject::current(&self.bucket, &key("source")))
-            .await
-            .result
-            .unwrap();
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
-        store
-            .copy_object(&origin(), source, &self.bucket, &key(name), copy)
-            .await
-            .unwrap();
+        self.copy_through(0, "source", name).await;
         assert_eq!(self.get(0, name).await, Ok(large(9)));
     }
 
@@ -327,11 +308,7 @@ fn versioned_key_with_a_future_ballot_is_writable() {
                 .configure(Setting::Versioning, Versioning::Enabled.document())
                 .await;
             cluster.overwrite_in_every_way("blocked").await;
-            let current = cluster.nodes[0]
-                .store
-                .head_object(HeadObject::current(&cluster.bucket, &key("blocked")))
-                .await
-                .result;
+            let current = head(&cluster.nodes[0].store, &cluster.bucket, "blocked").await;
             let request = DeleteObject {
                 version: VersionId::from_metadata(&current.unwrap().metadata),
                 ..DeleteObject::default()
@@ -357,11 +334,7 @@ fn default_retention_does_not_start_at_a_ballot_from_the_future() {
         cluster.put(0, "object", &SMALL).await.unwrap();
         cluster.restart_with_clock(0, -5 * YEAR_US);
         cluster.put(0, "object", &SMALL).await.unwrap();
-        let current = cluster.nodes[0]
-            .store
-            .head_object(HeadObject::current(&cluster.bucket, &key("object")))
-            .await
-            .result;
+        let current = head(&cluster.nodes[0].store, &cluster.bucket, "object").await;
         let request = DeleteObject {
             version: VersionId::from_metadata(&current.unwrap().metadata),
             ..DeleteObject::default()

@@ -1,21 +1,19 @@
 //! Copies share the blocks of their source, and send no data that the replicas have.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits};
+use trellis_cluster::Limits;
 use trellis_s3api::body::Body;
+use trellis_s3api::object::ObjectInfo;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{Metadata, ObjectInfo};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
-use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, CopyObject, NewUpload, ObjectStore, PartTarget};
 use trellis_storage::BlockName;
 
 use super::slow_fetches::SECOND;
 use super::{Cluster, Simulation};
-use crate::fixtures::{key, origin};
+use crate::fixtures::{key, open, origin};
 
 const BLOCK_BYTES: usize = 128 << 10;
 
@@ -51,20 +49,10 @@ impl Cluster {
         sent() - before
     }
 
-    pub(super) async fn copy_entire_object(&self, from: &str, to: &str) -> ObjectInfo {
-        let (store, origin, to) = (&self.nodes[0].store, origin(), key(to));
-        let source = store
-            .get_object(GetObject::current(&self.bucket, &key(from)))
-            .await
-            .result
-            .unwrap();
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
+    pub(super) async fn copy_through(&self, node: usize, from: &str, to: &str) -> ObjectInfo {
+        let (store, origin, to) = (&self.nodes[node].store, origin(), key(to));
+        let source = open(store, &self.bucket, from).await.unwrap();
+        let copy = CopyObject::default();
         store
             .copy_object(&origin, source, &self.bucket, &to, copy)
             .await
@@ -95,8 +83,7 @@ impl Cluster {
     pub(super) async fn delete_and_collect(&self, simulation: &Simulation, name: &str) {
         self.delete(0, name).await.unwrap();
         for node in &self.nodes {
-            let collector = Collector::new(Arc::clone(&node.coordinator)).run_reporting(|_| {});
-            node.process.env().spawner.spawn("collector", Box::pin(collector));
+            node.start_collector();
         }
         simulation.sleep(Duration::from_secs(60)).await;
     }
@@ -107,7 +94,7 @@ fn copy_of_a_paged_object_sends_no_data_and_outlives_its_source() {
     Simulation::run(1, |simulation| async move {
         let (cluster, body) = (Cluster::with_small_blocks(&simulation).await, content(70 * BLOCK_BYTES));
         cluster.put(0, "source", &body).await.unwrap();
-        let copy = async { drop(cluster.copy_entire_object("source", "copy").await) };
+        let copy = async { drop(cluster.copy_through(0, "source", "copy").await) };
         let sent = cluster.bytes_sent_during(&simulation, copy).await;
         assert!(sent < body.len() / 20, "{sent}");
         cluster.delete_and_collect(&simulation, "source").await;
@@ -130,7 +117,7 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
         cluster.assemble("source", 3, put_part).await;
 
         let copy = async {
-            let info = cluster.copy_entire_object("source", "whole").await;
+            let info = cluster.copy_through(0, "source", "whole").await;
             let (_, digests) = Body::from_bytes(body.clone()).collect(u64::MAX).await.unwrap();
             assert_eq!((info.etag, info.parts.len()), (digests.etag(), 0));
         };
@@ -140,11 +127,7 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
         let bounds = [5, 40 * BLOCK_BYTES as u64, body.len() as u64];
         let copy_part = async |target: PartTarget| {
             let number = usize::from(target.number);
-            let source = store
-                .get_object(GetObject::current(bucket, &key("source")))
-                .await
-                .result
-                .unwrap();
+            let source = open(store, bucket, "source").await.unwrap();
             let range = bounds[number - 1]..bounds[number];
             store
                 .copy_part(&origin(), source, range, bucket, &target)
@@ -171,7 +154,7 @@ fn copy_stores_a_block_again_if_only_a_minority_has_it() {
         for node in &cluster.nodes[..2] {
             assert!(node.durable.blocks.lose(BlockName::of(&body[..BLOCK_BYTES])));
         }
-        cluster.copy_entire_object("source", "copy").await;
+        cluster.copy_through(0, "source", "copy").await;
         simulation.sleep(SECOND / 10).await;
         cluster.nodes[2].process.crash();
         assert!(cluster.get(0, "copy").await.unwrap() == body);

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits, Replicas, Target, survey_redundancy};
+use trellis_cluster::{Limits, Replicas, Target, survey_redundancy};
 use trellis_spec::date::Trust;
 use trellis_spec::local::Mode;
 use trellis_spec::register::Fetch;
@@ -144,8 +144,7 @@ fn collector_checks_a_live_version_once_and_again_only_after_its_deletion() {
         simulation.sleep(MINUTE).await;
         let without_collector = cluster.requests_per_minute(&simulation).await;
         for node in &cluster.nodes {
-            let collector = Collector::new(node.coordinator.clone());
-            node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
+            node.start_collector();
         }
         let requests = cluster.requests_per_minute(&simulation).await;
         assert!(requests > without_collector + 6, "{requests} and {without_collector}");

@@ -10,14 +10,12 @@ use trellis_cluster::{
     report_losses,
 };
 use trellis_s3api::body::Body;
-use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
-use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectAddress, ObjectStore, PartTarget};
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectAddress, ObjectStore, PartTarget};
 use trellis_storage::BlockName;
 
 use super::repairs::REPAIR_ROUND;
@@ -31,25 +29,6 @@ fn body(filled_with: u8) -> Bytes {
 }
 
 impl Cluster {
-    pub(super) async fn copy_through(&self, node: usize, from: &str, to: &str) {
-        let store = &self.nodes[node].store;
-        let source = store
-            .get_object(GetObject::current(&self.bucket, &key(from)))
-            .await
-            .result
-            .unwrap();
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
-        let (origin, to) = (origin(), key(to));
-        let request = store.copy_object(&origin, source, &self.bucket, &to, copy);
-        request.await.unwrap();
-    }
-
     /// Initiates a multipart upload, and uploads one part.
     async fn upload(&self, name: &str, number: u16, part: Bytes) -> (UploadId, NamedPart) {
         let (store, origin, new) = (&self.nodes[0].store, origin(), NewUpload::default());

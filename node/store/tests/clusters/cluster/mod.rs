@@ -57,7 +57,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_cluster::peers::logs::PeerLogs;
-use trellis_cluster::{Coordinator, Limits, PeerTrust, ReplicaService, decode};
+use trellis_cluster::{Collector, Coordinator, Limits, PeerTrust, ReplicaService, decode};
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::simulated::{Faults, SimulatedNetwork};
@@ -121,6 +121,13 @@ struct Node {
     trust: Arc<PeerTrust>,
     pulled: Arc<PullCounts>,
     _network: Arc<dyn Network>,
+}
+
+impl Node {
+    fn start_collector(&self) {
+        let rounds = Collector::new(self.coordinator.clone()).run(drop);
+        self.process.env().spawner.spawn("collector", Box::pin(rounds));
+    }
 }
 
 /// Counts the rows and references that other nodes have pulled from a node.

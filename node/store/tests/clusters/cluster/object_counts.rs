@@ -1,6 +1,5 @@
 //! The counts of current objects, noncurrent versions and delete markers equal those of a listing.
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +10,6 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 use trellis_s3api::store::listing::{Entry, Query};
-use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{ListedVersion, list_versions};
 
 use super::{Cluster, key, origin};
@@ -45,12 +43,7 @@ impl Cluster {
     }
 
     async fn versions_of_all_keys(&self) -> Vec<ListedVersion> {
-        let query = Query {
-            prefix: String::new(),
-            delimiter: None,
-            from: UploadBound::Key(Bound::Unbounded),
-            limit: 1000,
-        };
+        let query = Query::first_page("", 1000);
         let page = list_versions(&self.nodes[0].store, &self.bucket, query).await.unwrap();
         assert!(!page.truncated);
         page.entries.iter().filter_map(Entry::item).cloned().collect()

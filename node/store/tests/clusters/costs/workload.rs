@@ -232,11 +232,7 @@ impl Cluster {
             versioned,
             drained,
         } = buckets;
-        let scan = Scan {
-            prefix: String::new(),
-            from: Unbounded,
-            limit: PAGE,
-        };
+        let scan = Scan::first_page("", PAGE);
         self.request("PUT", async |store| _ = put(store, plain, "new").await)
             .await;
         self.request("GET", async |store| _ = get(store, plain, "new").await.unwrap())
@@ -264,11 +260,7 @@ impl Cluster {
         })
         .await;
         self.request("ListMultipartUploads", async |store| {
-            let mut scan = UploadScan {
-                prefix: String::new(),
-                from: UploadBound::Key(Unbounded),
-                limit: PAGE,
-            };
+            let mut scan = UploadScan::first_page("", PAGE);
             while scan.limit > 0 {
                 let page = store.scan_uploads(plain, scan.clone()).await.unwrap();
                 let (key, upload) = page.resume.unwrap();

@@ -3,11 +3,10 @@
 use trellis_env::simulation::Simulation;
 use trellis_s3api::body::Body;
 use trellis_s3api::error::{ExceededQuota, StoreError};
-use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::settings::quota::Quota;
-use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
+use trellis_s3api::store::annotations::{AnnotationName, PutAnnotation};
 use trellis_s3api::store::{CopyObject, GetObject, ObjectAddress, ObjectStore};
 
 use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
@@ -37,13 +36,7 @@ impl Cluster {
             ..GetObject::current(&self.bucket, &from)
         };
         let source = self.stores[1].get_object(get).await.result?;
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
+        let copy = CopyObject::default();
         let to = key(to);
         let request = self.stores[1].copy_object(&self.origin, source, &self.bucket, &to, copy);
         request.await.map(drop)

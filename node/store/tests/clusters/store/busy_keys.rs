@@ -2,7 +2,6 @@
 //! nodes at distant sites.
 
 use std::cell::Cell;
-use std::ops::Bound;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -18,7 +17,6 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::listing::{Entry, Query, list_objects};
-use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
 use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api::tags::HEADER as TAGS;
@@ -35,12 +33,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 const MODES: [Versioning; 3] = [Versioning::Unversioned, Versioning::Enabled, Versioning::Suspended];
 
 fn everything() -> Query {
-    Query {
-        prefix: String::new(),
-        delimiter: None,
-        from: UploadBound::Key(Bound::Unbounded),
-        limit: 1000,
-    }
+    Query::first_page("", 1000)
 }
 
 impl Cluster {

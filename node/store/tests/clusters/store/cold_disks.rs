@@ -13,10 +13,10 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::query::Filter;
+use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::search::Search;
-use trellis_s3api::store::{HeadObject, ObjectStore};
 use trellis_s3api_testing::changes::all_changes;
 use trellis_s3api_testing::conformance::{run_all, run_versioning};
 use trellis_spec::layout::{Member, initial};
@@ -26,7 +26,7 @@ use trellis_store::ClusterStore;
 use super::collection::Cluster;
 use super::search::tagged;
 use super::start;
-use crate::fixtures::{key, member, origin};
+use crate::fixtures::{head, key, member, origin};
 
 /// Makes every read of these disks miss the cache.
 fn cool(disks: &[MemoryDisk], seek: Duration, is_strict: bool) {
@@ -136,11 +136,7 @@ fn an_overloaded_disk_rejects_cold_reads_and_does_not_delay_cached_ones() {
         cluster.sleep(Duration::from_secs(1)).await;
         let head = || async {
             let started = cluster.simulation.now();
-            cluster.stores[1]
-                .head_object(HeadObject::current(&cluster.bucket, &key("small")))
-                .await
-                .result
-                .unwrap();
+            head(&cluster.stores[1], &cluster.bucket, "small").await.unwrap();
             cluster.simulation.now() - started
         };
         let idle_latency = head().await;

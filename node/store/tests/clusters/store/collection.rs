@@ -213,7 +213,7 @@ fn boot(
 ) -> ClusterStore {
     let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
     let collector = Collector::new(store.coordinator.clone());
-    env.spawner.spawn("collector", Box::pin(collector.run()));
+    env.spawner.spawn("collector", Box::pin(collector.run(drop)));
     env.spawner
         .spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
     env.spawner

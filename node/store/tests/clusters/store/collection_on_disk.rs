@@ -14,13 +14,13 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::store::versions::DeleteObject;
-use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject, read_as_body};
+use trellis_s3api::store::{ObjectStore, Origin, PutObject, read_as_body};
 use trellis_spec::layout::{Knowledge, initial};
 use trellis_spec::peer::Peer;
 use trellis_storage::{BlockFiles, BlockSetup, DataDirectory, DiskRows, RowsConfig};
 use trellis_store::{ClusterStore, SecretWrapping};
 
-use crate::fixtures::{key, member, origin};
+use crate::fixtures::{key, member, open, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
 const HOUR_US: u64 = 3_600_000_000;
@@ -148,12 +148,7 @@ async fn collection_resumes_after_the_process_is_killed() {
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
     node.collector.round().await;
     assert_eq!(files(&blocks), 3);
-    let reader = node
-        .store
-        .get_object(GetObject::current(&bucket, &key("kept")))
-        .await
-        .result
-        .unwrap();
+    let reader = open(&node.store, &bucket, "kept").await.unwrap();
     assert_eq!(reader.info().size, 3 * BLOCK_BYTES as u64);
     let mut body = read_as_body(reader, None);
     while let trellis_s3api::body::BodyItem::Data(_) = body.next().await.unwrap() {}

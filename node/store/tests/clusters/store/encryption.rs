@@ -3,7 +3,6 @@
 //! An object is *sealed* if it has its own key, which is stored in wrapped form in its headers. Its *envelope* is the
 //! header that authenticates its metadata.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo};
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::{Scan, UploadId};
-use trellis_s3api::store::{CompleteUpload, GetObject, HeadObject, NewUpload, ObjectStore, PartTarget, PutObject};
+use trellis_s3api::store::{CompleteUpload, HeadObject, NewUpload, ObjectStore, PartTarget, PutObject};
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, BlockName, Body, Manifest, PartRef, Row};
 use trellis_storage::Change;
@@ -33,7 +32,7 @@ use trellis_store::common::support::CoordinatorExt;
 use trellis_store::data::body::parts::stored_parts;
 
 use super::collection::Cluster;
-use crate::fixtures::key;
+use crate::fixtures::{key, open};
 
 const CUSTOMER_KEY: [u8; 32] = [9; 32];
 
@@ -107,10 +106,7 @@ impl Cluster {
     }
 
     async fn get_with_customer_key(&self, name: &str) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
-        let mut reader = self.stores[1]
-            .get_object(GetObject::current(&self.bucket, &key(name)))
-            .await
-            .result?;
+        let mut reader = open(&self.stores[1], &self.bucket, name).await?;
         let seal = Seal::from_metadata(&reader.info().metadata).unwrap().unwrap();
         reader.unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
         let info = reader.info().clone();
@@ -224,11 +220,7 @@ fn listings_and_conditions_use_the_plaintext_etag() {
         let put = |condition| cluster.put_sealed("a", (Scheme::Gcm, Method::Cluster), condition, b"hello");
         let etag = put(WriteCondition::none()).await.unwrap().etag;
         assert_eq!(etag.as_str(), "5d41402abc4b2a76b9719d911017c592");
-        let scan = Scan {
-            prefix: String::new(),
-            from: Bound::Unbounded,
-            limit: 10,
-        };
+        let scan = Scan::first_page("", 10);
         let entries = cluster.stores[1].scan(&cluster.bucket, scan).await.unwrap().entries;
         let checksum = Some((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
         assert_eq!(

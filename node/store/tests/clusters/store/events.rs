@@ -9,10 +9,9 @@ use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
+use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{InternalMetadataChange, Metadata};
 use trellis_s3api::settings::{Setting, SettingsChange};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{
@@ -78,13 +77,7 @@ fn each_change_to_an_object_has_its_event_type() {
             .await
             .result
             .unwrap();
-        let copy = CopyObject {
-            metadata: Metadata::default(),
-            condition: WriteCondition::none(),
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
-        };
+        let copy = CopyObject::default();
         store.copy_object(&origin, source, &bucket, &a, copy).await.unwrap();
         let upload = store
             .create_upload(&origin, &bucket, &a, NewUpload::default())

@@ -6,11 +6,11 @@ use futures_util::future::join;
 use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::object::InternalMetadataChange;
-use trellis_s3api::store::{HeadObject, ObjectAddress, ObjectStore};
+use trellis_s3api::store::{ObjectAddress, ObjectStore};
 use trellis_s3api::tags::HEADER as TAGS;
 
 use super::collection::Cluster;
-use crate::fixtures::key;
+use crate::fixtures::{head, key};
 
 const ACL: &str = "x-amz-acl";
 const ROUNDS: usize = 40;
@@ -30,10 +30,7 @@ impl Cluster {
     }
 
     async fn header(&self, name: &str) -> Option<String> {
-        let info = self.stores[2]
-            .head_object(HeadObject::current(&self.bucket, &key("object")))
-            .await
-            .result;
+        let info = head(&self.stores[2], &self.bucket, "object").await;
         info.unwrap().metadata.internal.remove(name)
     }
 }

@@ -20,7 +20,7 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::multipart::{Completion as CompletionBody, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
-use trellis_s3api::store::{CompleteUpload, GetObject, NewUpload, ObjectStore, Origin, PartTarget, PutObject};
+use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::row::{Body as RowBody, Completion, Object, PageRef, UploadState};
 use trellis_spec::stamp::Stamp;
 use trellis_store::common::ids::parse_upload_id;
@@ -28,7 +28,7 @@ use trellis_store::common::support::CoordinatorExt;
 use trellis_store::data::uploads::assembly::fingerprint;
 
 use super::{ClusterStore, three_nodes, three_nodes_with};
-use crate::fixtures::{key, origin};
+use crate::fixtures::{key, open, origin};
 
 /// Far longer than any simulated disk or CPU delay.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
@@ -99,11 +99,7 @@ impl Client {
 
     async fn get(&self, name: &str) -> (u128, usize) {
         let read = async {
-            let reader = self
-                .store()
-                .get_object(GetObject::current(&self.bucket, &key(name)))
-                .await
-                .result?;
+            let reader = open(self.store(), &self.bucket, name).await?;
             let size = reader.info().size;
             let mut stream = reader.read(0..size);
             let mut length = 0;
@@ -174,11 +170,7 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
         let (small, large) = (client.get("small").await, client.get("large").await);
         assert_eq!((small, large), ((1, 1_000), (1, 1_000_000)), "GET: small, large");
 
-        let scan = Scan {
-            prefix: String::new(),
-            from: Bound::Unbounded,
-            limit: 1_000,
-        };
+        let scan = Scan::first_page("", 1_000);
         let list = client.store().scan(&client.bucket, scan);
         let (cost, page) = client.count_round_trips(list).await;
         assert_eq!((cost, page.entries.len()), (1, 3), "LIST");
@@ -216,11 +208,7 @@ fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
         };
         join_all((0..deleted).map(delete)).await;
         client.put("last", 1, WriteCondition::none()).await;
-        let scan = Scan {
-            prefix: String::new(),
-            from: Bound::Unbounded,
-            limit: 1_000,
-        };
+        let scan = Scan::first_page("", 1_000);
         let (cost, page) = client
             .count_round_trips(client.store().scan(&client.bucket, scan.clone()))
             .await;
@@ -252,11 +240,7 @@ fn listing_skips_tombstones_after_a_short_page() {
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let keys: Vec<_> = (0..300).map(|number| key(&format!("{number:0100}"))).collect();
         join_all((keys.iter()).map(|key| store.delete_object(&origin, &bucket, key, DeleteObject::default()))).await;
-        let scan = Scan {
-            prefix: String::new(),
-            from: Bound::Unbounded,
-            limit: 1_000,
-        };
+        let scan = Scan::first_page("", 1_000);
         let started = simulation.now();
         assert!(store.scan(&bucket, scan).await.unwrap().entries.is_empty());
         assert!((2 * ROUND_TRIP..4 * ROUND_TRIP).contains(&(simulation.now() - started)));

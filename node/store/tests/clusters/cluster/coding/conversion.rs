@@ -45,7 +45,7 @@ fn multipart_object_is_converted_without_sending_data_and_returns_to_copies() {
 fn copy_shares_the_fragments_which_are_collected_with_the_last_reference() {
     Simulation::run(2, |simulation| async move {
         let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
-        let copy = async { drop(cluster.copy_entire_object("object", "copy").await) };
+        let copy = async { drop(cluster.copy_through(0, "object", "copy").await) };
         let sent = cluster.bytes_sent_during(&simulation, copy).await;
         assert!(sent < body.len() / 4, "{sent}");
         cluster.delete_and_collect(&simulation, "object").await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use trellis_cluster::{Collector, Imported, elect, import_block};
+use trellis_cluster::{Imported, elect, import_block};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::row::{Block, Placement};
 use trellis_spec::share::Code;
@@ -161,8 +161,7 @@ fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_
             let old_disk = MemoryBlocks::open(&disks[0].copy(), coordinator.env.clone(), Duration::ZERO);
             assert!(disks[0].lose(names[0]) && disks[1].lose(names[1]));
             for node in &cluster.nodes {
-                let collector = Collector::new(node.coordinator.clone());
-                node.process.env().spawner.spawn("collector", Box::pin(collector.run()));
+                node.start_collector();
             }
 
             cluster.change_code(&simulation, &[0, 1, 3], Some(Code::TwoOne)).await;

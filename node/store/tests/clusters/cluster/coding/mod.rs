@@ -11,14 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use trellis_cluster::{ConversionReport, ElectionResult, Limits, elect, force};
-use trellis_s3api::store::{GetObject, ObjectStore};
+use trellis_s3api::store::ObjectStore;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutRequirements, barred, successor};
 use trellis_spec::share::{Code, Share};
 use trellis_storage::{BlockName, fragment};
 
 use super::slow_fetches::SECOND;
 use super::{Cluster, Simulation};
-use crate::fixtures::key;
+use crate::fixtures::open;
 
 const BLOCK_BYTES: usize = 128 << 10;
 
@@ -178,12 +178,7 @@ impl Cluster {
                 body.len() - 9..body.len(),
             ] {
                 let started = simulation.now();
-                let reader = node
-                    .store
-                    .get_object(GetObject::current(&self.bucket, &key(name)))
-                    .await
-                    .result
-                    .unwrap();
+                let reader = open(&node.store, &self.bucket, name).await.unwrap();
                 let chunks: Vec<Bytes> = reader
                     .read(range.start as u64..range.end as u64)
                     .try_collect()

@@ -7,7 +7,6 @@ use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::listing::{Query, list_objects};
-use trellis_s3api::store::scan::UploadBound;
 use trellis_s3api::store::versions::{VersionBound, VersionScan};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::row::{BucketId, Placement};
@@ -21,12 +20,7 @@ const INTACT: u64 = 3000;
 const PLACEHOLDER: u64 = 1;
 
 async fn object_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
-    let query = Query {
-        prefix: String::new(),
-        delimiter: None,
-        from: UploadBound::Key(Bound::Unbounded),
-        limit: 10,
-    };
+    let query = Query::first_page("", 10);
     let listing = list_objects(&cluster.nodes[node].store, &cluster.bucket, query)
         .await
         .unwrap();

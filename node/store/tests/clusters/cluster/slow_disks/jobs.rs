@@ -207,7 +207,7 @@ impl SlowCluster {
         }
         self.set_seek(seek);
         let collector = Collector::new(node.coordinator.clone());
-        env.spawner.spawn("collector", Box::pin(collector.run()));
+        env.spawner.spawn("collector", Box::pin(collector.run(drop)));
         node.coordinator.replica.repairs().scrub_now();
         let references = node.coordinator.replica.block_store().references();
         // The handover removes the files that have regained their references.

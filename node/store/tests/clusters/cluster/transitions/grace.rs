@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits};
+use trellis_cluster::Limits;
 
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
@@ -21,10 +21,7 @@ fn clock_that_is_behind_does_not_shorten_the_grace_period() {
             ..Limits::default()
         };
         let cluster = Cluster::start_with_replicas(&simulation, 4, 3, 3, limits).await;
-        let start_collector = |node: usize| {
-            let collector = Box::pin(Collector::new(cluster.nodes[node].coordinator.clone()).run());
-            cluster.nodes[node].process.env().spawner.spawn("collector", collector);
-        };
+        let start_collector = |node: usize| cluster.nodes[node].start_collector();
         let body = Bytes::from(vec![1; INLINE_MAX_BYTES + 1]);
         cluster.put(1, "object", &body).await.unwrap();
         cluster.delete(1, "object").await.unwrap();

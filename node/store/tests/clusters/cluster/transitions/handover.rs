@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, HandoverReport, Limits, handover_of};
+use trellis_cluster::{HandoverReport, Limits, handover_of};
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
 use trellis_s3api::error::StoreError;
 use trellis_storage::BlockName;
@@ -268,8 +268,7 @@ fn blocks_behind_a_placeholder_are_kept_until_the_object_is_deleted() {
         cluster.corrupt_named(&[0, 1, 2], HEADS, "object");
         simulation.sleep(2 * MINUTE).await;
         let node = &cluster.nodes[0];
-        let collector = Box::pin(Collector::new(node.coordinator.clone()).run());
-        node.process.env().spawner.spawn("collector", collector);
+        node.start_collector();
         simulation.sleep(10 * MINUTE).await;
         assert_eq!(node.durable.blocks.names().len(), 1);
 

@@ -204,6 +204,19 @@ fn replicas_of_placement(cluster: &Cluster, placement: Placement) -> Vec<usize> 
         .collect()
 }
 
+/// Writes of one item in each of 20 partitions.
+fn item_writes() -> Vec<ItemWrite> {
+    let write = |number| ItemWrite {
+        key: ItemKey {
+            partition: format!("p{number}"),
+            sort: "a".to_owned(),
+        },
+        token: None,
+        value: Some(Bytes::from_static(b"x")),
+    };
+    (0..20).map(write).collect()
+}
+
 #[test]
 fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
     for (is_merge, stages) in [false, true]
@@ -222,12 +235,8 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
             assert!(replicas.iter().any(survives), "this seed loses the new shard");
             if is_merge {
                 disaster.advance(map, 3).await;
-                let merge = disaster
-                    .store()
-                    .sharding
-                    .merge(&disaster.cluster.bucket, &key("m"))
-                    .await;
-                map = merge.unwrap();
+                let sharding = &disaster.store().sharding;
+                map = sharding.merge(&disaster.cluster.bucket, &key("m")).await.unwrap();
             }
             disaster.advance(map, stages).await;
             for name in ["b", "z"] {
@@ -265,12 +274,8 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
             let mut map = disaster.split().await;
             if is_merge {
                 disaster.advance(map, 3).await;
-                let merge = disaster
-                    .store()
-                    .sharding
-                    .merge(&disaster.cluster.bucket, &key("m"))
-                    .await;
-                map = merge.unwrap();
+                let sharding = &disaster.store().sharding;
+                map = sharding.merge(&disaster.cluster.bucket, &key("m")).await.unwrap();
             }
             let moving = disaster.advance(map, 1).await.current_move().cloned().unwrap();
             let replicas = disaster.cluster.replicas_of(moving.destination);
@@ -309,15 +314,8 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
         let object = ObjectAddress::current(&bucket, &name);
         disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
-        assert!(
-            disaster
-                .store()
-                .buckets
-                .settings_uncached(&bucket)
-                .await
-                .unwrap()
-                .is_empty()
-        );
+        let settings = disaster.store().buckets.settings_uncached(&bucket).await;
+        assert!(settings.unwrap().is_empty());
 
         disaster.reconcile().await;
         assert_eq!(disaster.get("a").await.unwrap(), b"locked");
@@ -371,19 +369,7 @@ fn a_bucket_whose_row_hides_its_items_cannot_be_deleted() {
         let mut disaster = Disaster::new(simulation, |_| true).await;
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
-        let write = |number| ItemWrite {
-            key: ItemKey {
-                partition: format!("p{number}"),
-                sort: "a".to_owned(),
-            },
-            token: None,
-            value: Some(Bytes::from_static(b"x")),
-        };
-        disaster
-            .store()
-            .write_items(&bucket, (0..20).map(write).collect())
-            .await
-            .unwrap();
+        disaster.store().write_items(&bucket, item_writes()).await.unwrap();
         disaster.fail_and_force().await;
         let early = disaster.store().delete_bucket(&origin, &bucket).await;
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");

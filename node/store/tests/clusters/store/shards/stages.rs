@@ -13,7 +13,7 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::listing::{Query, list_uploads};
-use trellis_s3api::store::scan::{Scan, UploadBound};
+use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_spec::shard::{ShardMap, Stage};
 use trellis_store::ShardError;
@@ -197,12 +197,7 @@ fn uploads_continue_and_only_garbage_is_collected_across_moves() {
         cluster.start_upload("a").await;
         let mut upload = cluster.start_upload("z").await;
         let visit = async |_: &ShardMap| {
-            let query = Query {
-                prefix: String::new(),
-                delimiter: None,
-                from: UploadBound::Key(Bound::Unbounded),
-                limit: 10,
-            };
+            let query = Query::first_page("", 10);
             let open = list_uploads(&cluster.stores[2], &cluster.bucket, query).await.unwrap();
             assert_eq!(open.entries.len(), 2);
             seed += 1;

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::lock::{Lock, Mode};
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::versioning::{DefaultRetention, ObjectLock, Period, Versioning};
-use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::reservation::Reservation;
-use trellis_s3api::store::{CopyObject, GetObject, HeadObject, ObjectStore};
+use trellis_s3api::store::{CopyObject, ObjectStore};
 
-use crate::fixtures::key;
+use crate::fixtures::{head, key, open};
 use crate::store::collection::{Cluster, bytes};
 
 /// The time between a reservation and its write.
@@ -32,16 +30,10 @@ impl Cluster {
     async fn copy_source_to(&self, name: &str, condition: WriteCondition) -> Result<Option<VersionId>, StoreError> {
         let (store, key_of_copy) = (&self.stores[0], key(name));
         let copy = CopyObject {
-            metadata: Metadata::default(),
             condition,
-            checksum: None,
-            key: None,
-            annotations: AnnotationDirective::Copy,
+            ..CopyObject::default()
         };
-        let source = store
-            .get_object(GetObject::current(&self.bucket, &key("source")))
-            .await
-            .result?;
+        let source = open(store, &self.bucket, "source").await?;
         let write = store.copy_object(&self.origin, source, &self.bucket, &key_of_copy, copy);
         Ok(VersionId::from_metadata(&write.await?.info.metadata))
     }
@@ -94,11 +86,7 @@ fn copies_and_completions_use_their_reserved_id() {
             assert_eq!(cluster.read_by_id(name, &id).await.unwrap(), content, "{name}");
             assert_eq!(cluster.ids_of(name).await, [id], "{name}");
         }
-        let copy = cluster.stores[1]
-            .head_object(HeadObject::current(&cluster.bucket, &key("copy")))
-            .await
-            .result
-            .unwrap();
+        let copy = head(&cluster.stores[1], &cluster.bucket, "copy").await.unwrap();
         let retention = Lock::from_metadata(&copy.metadata).retention.unwrap();
         assert!(
             retention.until.ms() >= copy.modified.ms() + 86_400_000,

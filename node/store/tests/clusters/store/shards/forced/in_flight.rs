@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
-use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
+use trellis_s3api::store::items::ItemStore;
 
-use super::Disaster;
+use super::{Disaster, item_writes};
 use crate::fixtures::key;
 
 impl Disaster {
@@ -69,16 +68,8 @@ fn a_deletion_that_spans_a_force_keeps_a_bucket_whose_row_hides_its_items() {
         disaster.restart(disaster.client_node);
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
-        let write = |number| ItemWrite {
-            key: ItemKey {
-                partition: format!("p{number}"),
-                sort: "a".to_owned(),
-            },
-            token: None,
-            value: Some(Bytes::from_static(b"x")),
-        };
         let writer = &disaster.cluster.stores[disaster.lost[0]];
-        writer.write_items(&bucket, (0..20).map(write).collect()).await.unwrap();
+        writer.write_items(&bucket, item_writes()).await.unwrap();
         disaster.lose_nodes().await;
         let deletion = disaster.store().delete_bucket(&origin, &bucket);
         assert!(disaster.force_during(deletion).await.is_err());

@@ -110,7 +110,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
             disaster.restart(node);
             let purges = TombstoneGc::new(disaster.cluster.stores[node].coordinator.clone());
             let env = disaster.cluster.nodes[node].env();
-            env.spawner.spawn("purges", Box::pin(purges.run()));
+            env.spawner.spawn("purges", Box::pin(purges.run(drop)));
         }
         disaster.spawn_lifecycle_workers();
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
