@@ -4,7 +4,8 @@
 //! written only after a majority has stored each block with a reference to that row. Writing the row is the commit
 //! point.
 //!
-//! [`ClusterStore`] only composes these components, each of which depends only on those listed before it:
+//! [`ClusterStore`] composes these components, and exposes those that the admin API calls. Each depends only on those
+//! listed before it:
 //!
 //! | Component | Responsibility |
 //! |---|---|

@@ -24,7 +24,7 @@ use sha2::{Digest as _, Sha256};
 use super::S3Server;
 use super::k2v::K2v;
 use super::query_protocol::QueryHandler;
-use super::serve::{RequestHandler, ResponseFuture, serve};
+use super::serve::{RequestHandler, ResponseFuture};
 use crate::access::identity::{Identity, Signer};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload, Verifier};
@@ -182,11 +182,6 @@ impl<P: PortalHandler> Portal<P> {
     pub fn with_query_handler(self, handler: Arc<dyn QueryHandler>) -> Portal<P> {
         let server = self.server.with_query_handler(handler);
         Portal { server, ..self }
-    }
-
-    /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
-    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        serve(Arc::new(self.clone()), ports, shutdown).await;
     }
 
     /// Calls the application. An authenticated GET can read any amount from the store, so its reads are charged to the
@@ -406,8 +401,9 @@ impl<P: PortalHandler> Portal<P> {
 }
 
 impl<P: PortalHandler> Portal<P> {
-    /// Like [`Portal::serve`], and also serves the K2V API below `/k2v`. Signatures cover that prefix.
-    pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+    /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does, with the K2V API below `/k2v`. Signatures
+    /// cover that prefix.
+    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(&self.server, K2V_PREFIX);
         let handler = WithK2v(self.clone(), k2v.clone());
         k2v.serve_with_handler(Arc::new(handler), ports, shutdown).await;

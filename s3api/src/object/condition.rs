@@ -131,11 +131,6 @@ impl ReadCondition {
             ReadVerdict::Send
         }
     }
-
-    /// Whether the read is unconditional.
-    pub fn is_none(&self) -> bool {
-        *self == ReadCondition::default()
-    }
 }
 
 impl EtagSet {

@@ -229,7 +229,7 @@ pub(crate) fn open(
             server.serve_ports(s3_ports, stop_signal.cancelled()),
             server.serve_k2v(ports.k2v.into_iter().collect(), stop_signal.cancelled()),
             websites.serve(website_ports, stop_signal.cancelled()),
-            portal.serve_with_k2v(admin, stop_signal.cancelled()),
+            portal.serve(admin, stop_signal.cancelled()),
             watch_certificates
         );
     });

@@ -17,7 +17,6 @@ use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, BucketStat
 use super::Coordinator;
 use super::routing::place::{Place, Target};
 use crate::blocks::block_store::BlockState;
-use crate::inventory::conversion::ConversionReport;
 use crate::replica::ReplyWithBody;
 use crate::replica::shares::{ShareCall, ShareRequest};
 use crate::wire::{decode, is_coded, tagged};
@@ -45,11 +44,6 @@ pub(super) struct StorageCache {
 }
 
 impl Coordinator {
-    /// The blocks that this node has yet to check or convert.
-    pub fn conversion_report(&self) -> ConversionReport {
-        self.replica.conversion_report()
-    }
-
     /// Whether the predicate holds for any active layout.
     pub(crate) fn is_any_active(&self, place: &Place, predicate: impl Fn(&Layout) -> bool) -> bool {
         self.layouts().now().peer.knowledge.since(place.view.lo).any(predicate)

@@ -96,7 +96,7 @@ pub(crate) struct AdmittedChange<'a> {
 
 impl Replica {
     /// The blocks that this node has yet to check or convert.
-    pub(crate) fn conversion_report(&self) -> ConversionReport {
+    pub fn conversion_report(&self) -> ConversionReport {
         let newest = self.layouts().now().newest_layout().map(|layout| layout.version);
         self.conversion.report(newest, self.block_store().conversions())
     }

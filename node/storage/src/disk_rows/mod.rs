@@ -141,11 +141,6 @@ impl DiskRows {
         )))
     }
 
-    /// The bytes of garbage in the log.
-    pub fn wasted_bytes(&self) -> u64 {
-        self.engine.wasted_bytes()
-    }
-
     /// The bytes that compaction is going to free because the disk is full, each with the estimated time until then.
     pub fn reclaimable(&self) -> Vec<(Duration, u64)> {
         self.engine.reclaimable()

@@ -104,6 +104,7 @@ impl Engine {
     }
 
     /// The bytes of garbage in the log.
+    #[cfg(test)]
     pub(crate) fn wasted_bytes(&self) -> u64 {
         let segments = self.log.segments();
         let wasted = segments

@@ -74,15 +74,6 @@ impl Buckets {
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
     }
 
-    /// The settings of each of these buckets. A bucket that has been deleted has none.
-    pub(crate) async fn settings_of_all(&self, buckets: &[BucketInfo]) -> Result<Vec<Arc<Settings>>, StoreError> {
-        let reads = buckets
-            .iter()
-            .cloned()
-            .map(|bucket| async move { self.settings_uncached(&bucket).await });
-        stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
-    }
-
     /// Reads the settings from a quorum. Bypasses the cache, which a listing would flood.
     pub async fn settings_uncached(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         let stored = self.stored_bucket(bucket_id(bucket)).await?;

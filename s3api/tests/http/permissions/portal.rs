@@ -75,11 +75,7 @@ async fn start_portal_with(handler: impl PortalHandler) -> Server {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     server.address = listener.local_addr().unwrap();
     #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
-    tokio::spawn(async move {
-        portal
-            .serve_with_k2v(vec![Port::from(listener)], std::future::pending())
-            .await
-    });
+    tokio::spawn(async move { portal.serve(vec![Port::from(listener)], std::future::pending()).await });
     server.put("/s3/bucket", "").await.expect(200, "");
     server
 }

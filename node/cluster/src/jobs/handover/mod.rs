@@ -80,7 +80,7 @@ impl Handover {
     }
 
     /// Like [`Self::leave`], and returns whether it succeeded.
-    pub(super) async fn try_to_leave(&self) -> bool {
+    async fn try_to_leave(&self) -> bool {
         let replica = &self.coordinator.replica;
         let result = match replica.peer_trust() {
             // A restored directory may have the last copy of a partition that the node has left since the backup.

@@ -164,12 +164,6 @@ impl Migration {
         self.handover.leave().await
     }
 
-    /// Syncs the partitions that are due, and deletes those that this node has left. Returns the number of failed
-    /// tasks.
-    pub async fn work(&self) -> usize {
-        self.sync_due().await + usize::from(!self.handover.try_to_leave().await)
-    }
-
     /// Syncs the partitions that are due, and returns the number of those that failed.
     async fn sync_due(&self) -> usize {
         let due = due(&self.coordinator.layouts().now());

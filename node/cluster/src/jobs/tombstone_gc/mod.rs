@@ -382,10 +382,10 @@ impl TombstoneGc {
     async fn replicate(&mut self, place: &Place, key: &RowKey) {
         self.coordinator.throttle_steps(1).await;
         self.attempted_rows += 1;
-        let read = self
+        let result = self
             .coordinator
-            .read_stored(place.partition, key, Spread::AllReplicas, Fetch::Metadata);
-        let result = read.await;
+            .read_stored(place.partition, key, Spread::AllReplicas, Fetch::Metadata)
+            .await;
         self.counts.brought += u64::from(result.is_ok());
     }
 

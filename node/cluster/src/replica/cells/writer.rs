@@ -363,14 +363,6 @@ impl<'a> Writer<'a> {
         self.state.ledgers.remove(&epoch);
     }
 
-    /// The key at which the scan of an epoch continues.
-    pub fn next(&self, epoch: PartitionEpoch) -> RowKey {
-        self.state
-            .totals
-            .get(&epoch)
-            .map_or_else(RowKey::new, |totals| totals.next().to_vec())
-    }
-
     /// Advances the scan that computes or verifies an epoch's totals by one step.
     pub fn advance_scan(&mut self, epoch: PartitionEpoch, now_us: u64) -> Result<ScanProgress, CellsError> {
         let (cells, periods) = (self.cells, self.cells.periods);

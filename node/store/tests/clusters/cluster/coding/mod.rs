@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use trellis_cluster::{ConversionReport, ElectionResult, Limits, elect, force};
-use trellis_s3api::store::ObjectStore;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutRequirements, barred, successor};
 use trellis_spec::share::{Code, Share};
 use trellis_storage::{BlockName, fragment};
@@ -131,7 +130,7 @@ impl Cluster {
     }
 
     fn conversion(&self, node: usize) -> ConversionReport {
-        self.nodes[node].coordinator.conversion_report()
+        self.nodes[node].coordinator.replica.conversion_report()
     }
 
     /// Waits until every running owner has exactly the files that it needs for `body`, and reports no further work.
