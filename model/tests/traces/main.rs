@@ -277,7 +277,7 @@ fn forged_reply_is_reported_with_location_and_description() {
     assert_contains(
         lines[1],
         &[
-            "input     read (Head) when it held the name of a bucket",
+            "input     read (Metadata) when it held the name of a bucket",
             "under 3.0007",
         ],
     );
@@ -340,7 +340,7 @@ fn driver_deviating_from_its_attempt_is_reported() {
         &text,
         &[
             "expected  write the name",
-            "recorded  read (Head) to node 0000000000000001",
+            "recorded  read (Metadata) to node 0000000000000001",
         ],
     );
     let text = forged_report(|entries| {

@@ -9,7 +9,7 @@ use trellis_spec::quorum::NodeId;
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::events::{EventQuery, Nodes, QueryOutcome};
-use crate::layouts::in_use;
+use crate::layouts::active::in_use;
 use crate::replica::Replica;
 use crate::wire::{decode, message_of, tagged};
 

@@ -40,6 +40,8 @@ mod trace;
 // here.
 extern crate self as trellis_cluster;
 extern crate self as trellis_storage;
+// The real crate, whose name is taken above.
+extern crate trellis_cluster as cluster_crate;
 use cluster::{Coordinator, PossibleHolders, Redundancy, changes, possible_holders, survey_redundancy, wire};
 use link::{Lane, LinkError, Message, connection, frame, limits};
 use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};

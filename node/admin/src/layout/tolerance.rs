@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::layouts::in_use;
+use trellis_cluster::in_use;
 use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{PeerId, RelayedLink};

@@ -23,7 +23,7 @@ use crate::coordinator::Coordinator;
 use crate::gossip::{LayoutRequest, LayoutResponse};
 use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::LayoutSnapshot;
-use crate::layouts::in_use;
+use crate::layouts::active::in_use;
 
 /// The timeout for a node's report on its replicas.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@
 //!
 //! `docs/design/layouts.md` defines *announcement*, and `docs/design/forced-layouts.md` defines *decree*.
 
-mod active;
+pub(crate) mod active;
 pub(crate) mod corrupt;
 pub(crate) mod dates;
 pub mod digests;
@@ -40,7 +40,6 @@ use crate::changes::{Changes, Signal};
 use crate::sync::{Mutex, MutexGuard, RwLock};
 use crate::trace::Recorder;
 use crate::wire::{DecodeError, decode, encode};
-pub use active::in_use;
 use dates::{Dates, retired};
 use digests::Digests;
 use epochs::Overruled;

@@ -202,7 +202,7 @@ fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
     );
     let error = parse(Some(&file.replace("2w", "1M")), &[]).unwrap_err();
     assert!(
-        error.contains("limits.scrub_pause_s") && error.contains("months"),
+        error.contains("limits.scrub_interval_s") && error.contains("months"),
         "{error}"
     );
 }

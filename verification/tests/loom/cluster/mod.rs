@@ -17,5 +17,5 @@ mod signals;
 pub(crate) use coordinator::{Coordinator, PossibleHolders, Redundancy, possible_holders, survey_redundancy};
 
 pub(crate) mod wire {
-    pub(crate) use trellis_cluster::{DecodeError, SINCE_SHARES, decode, encode};
+    pub(crate) use cluster_crate::{DecodeError, SINCE_SHARES, decode, encode};
 }
