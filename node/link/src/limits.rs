@@ -89,7 +89,7 @@ pub struct Timing {
     /// A connection closes if it receives no data for this long. Rounded down to a multiple of the heartbeat interval,
     /// with a minimum of two intervals.
     pub peer_timeout_ms: u64,
-    /// The interval between pings. It should be a fraction of `peer_silence_ms`.
+    /// The interval between pings. It should be a fraction of `peer_timeout_ms`.
     pub heartbeat_interval_ms: u64,
     /// The time limit for opening a TCP connection, and again for the handshake on it.
     pub handshake_timeout_ms: u64,

@@ -40,7 +40,7 @@ pub enum RightsError {
 
 impl Buckets {
     /// Changes the permissions of `key` in a bucket. Other nodes may use the old ones for up to
-    /// `limits.control_cache_ms`.
+    /// `limits.metadata_cache_ttl_ms`.
     pub async fn change_permission(
         &self,
         name: &BucketName,

@@ -42,12 +42,12 @@ impl Buckets {
         self.cache.peek(&bucket.name, allows).is_some_and(|(allows, _)| allows)
     }
 
-    /// Sets a bucket's quota. Other nodes may use the old one for up to `limits.control_cache_ms`.
+    /// Sets a bucket's quota. Other nodes may use the old one for up to `limits.metadata_cache_ttl_ms`.
     pub async fn set_quota(&self, bucket: &BucketInfo, quota: &Quota) -> Result<(), StoreError> {
         self.set(bucket, &quota.change()).await
     }
 
-    /// Changes settings of a bucket. Other nodes may use the old ones for up to `limits.control_cache_ms`.
+    /// Changes settings of a bucket. Other nodes may use the old ones for up to `limits.metadata_cache_ttl_ms`.
     pub async fn set(&self, bucket: &BucketInfo, change: &SettingsChange) -> Result<(), StoreError> {
         self.set_if(bucket, change, &SettingsChange::new()).await
     }

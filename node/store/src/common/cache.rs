@@ -111,7 +111,7 @@ pub(crate) enum Lookup<V> {
 }
 
 impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
-    /// A cache whose entries are valid for `limits.control_cache_ms`.
+    /// A cache whose entries are valid for `limits.metadata_cache_ttl_ms`.
     pub fn new(coordinator: &Arc<Coordinator>) -> Self {
         Cache {
             coordinator: Arc::clone(coordinator),

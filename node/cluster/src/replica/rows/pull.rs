@@ -32,7 +32,7 @@ use crate::wire::encode;
 pub(in crate::replica) const STEP: usize = 500;
 pub(in crate::replica) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 /// The maximum number of steps for one reply, which must arrive within the requester's straggler timeout
-/// (`limits.patience_ms`).
+/// (`limits.straggler_timeout_ms`).
 const STEPS_MAX: usize = 8;
 
 impl RowReplica<'_> {

@@ -73,7 +73,7 @@ impl ClusterStore {
         Ok(attached.map(|row| (row.key.id, row.attachments)).collect())
     }
 
-    /// Changes the policies of a key or role atomically. Other nodes apply them within `limits.control_cache_ms`. After
+    /// Changes the policies of a key or role atomically. Other nodes apply them within their cache period. After
     /// a failure, the call can be repeated.
     #[boxed]
     pub async fn change_attachments<'a>(

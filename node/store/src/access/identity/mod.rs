@@ -91,7 +91,8 @@ impl ClusterStore {
         Ok(stored.map(|entry| document(&entry.text)))
     }
 
-    /// Creates or replaces a policy, and returns its warnings. Other nodes apply it within `limits.control_cache_ms`.
+    /// Creates or replaces a policy, and returns its warnings. Other nodes apply it within
+    /// `limits.metadata_cache_ttl_ms`.
     #[boxed]
     pub async fn put_policy(&self, name: &str, text: &str) -> Result<Vec<String>, IdentityError> {
         check_name("policy", name)?;
