@@ -4,8 +4,7 @@ import { portray } from "./browser.mjs";
 import { tools } from "./tools.mjs";
 
 export async function checkCoding(page, address) {
-  const dialog = page.getByRole("dialog");
-  const button = (name, within = page) => within.getByRole("button", { name, exact: true });
+  const { dialog, button, unfold } = tools(page, address);
 
   await page.goto(`${address}#/cluster`);
   await button("Edit…", page.locator("table.nodes")).last().click();
@@ -28,7 +27,7 @@ export async function checkCoding(page, address) {
   await button("Create").click();
   await page.getByText("This folder is empty.").waitFor();
   await page.getByRole("link", { name: "Settings", exact: true }).click();
-  await tools(page, address).unfold("Redundancy");
+  await unfold("Redundancy");
   await button("Use erasure coding…").click();
   await dialog.getByText("2 of its 3 nodes instead of 1").waitFor();
   await portray(page, "coding");

@@ -7,9 +7,8 @@ import { tools } from "./tools.mjs";
 
 /** The checks, which run in order. @param {import("playwright-core").Page} page @param {string} address @param {string} run */
 export function consistencyChecks(page, address, run) {
-  const { dialog, button, card, go, s3, unfold } = tools(page, address);
-  const details = (/** @type {string} */ bucket) =>
-    page.evaluate(async (bucket) => (await import("./session.js")).admin("GET", `/v1/buckets/${bucket}`), bucket);
+  const { admin, dialog, button, card, go, s3, unfold } = tools(page, address);
+  const details = (/** @type {string} */ bucket) => admin("GET", `/v1/buckets/${bucket}`);
 
   return {
     "set the read mode, and reset it": async () => {

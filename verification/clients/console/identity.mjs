@@ -16,10 +16,7 @@ const POLICY = "home <i>";
  */
 export function identityChecks(browser, page, address, run) {
   const BUCKET = `home-${run}`;
-  const { dialog, closed, button, go, s3 } = tools(page, address);
-  const admin = (...request) =>
-    page.evaluate(async (request) => (await import("./session.js")).admin(...request), request);
-  const row = (name) => page.getByRole("row").filter({ hasText: name });
+  const { admin, dialog, closed, button, go, row, s3 } = tools(page, address);
   const field = (label) => dialog.getByLabel(label, { exact: true });
   const tab = (name) => page.getByRole("navigation", { name: "Identity" }).getByRole("link", { name }).click();
   const submit = async (name = "Save") => {
@@ -230,7 +227,7 @@ export function identityChecks(browser, page, address, run) {
 
     "a user copies temporary credentials for a client": async () => {
       await user.button("Credentials").click();
-      const { key, secret, token } = await user.page.evaluate(async () => (await import("./session.js")).who());
+      const { key, secret, token } = await user.invoke("./session.js", "who");
       for (const [label, value] of Object.entries({
         "Access key": key,
         "Secret key": secret,

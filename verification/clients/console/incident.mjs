@@ -11,15 +11,7 @@ import { tools } from "./tools.mjs";
  */
 export function incidentChecks(browser, page, address, run) {
   const [FOREIGN, OWN] = [`foreign-${run}`, `own-${run}`];
-  const { dialog, closed, button, card, go, s3, unfold } = tools(page, address);
-  /** Calls a function of one of the console's own modules in a tab. */
-  const invoke = (tab, module, name, ...parameters) =>
-    tab.evaluate(
-      async ([module, name, parameters]) => (await import(module))[name](...parameters),
-      [module, name, parameters],
-    );
-  const admin = (...request) => invoke(page, "./session.js", "admin", ...request);
-  const row = (name, tab = page) => tab.getByRole("row").filter({ hasText: name });
+  const { admin, dialog, closed, button, card, go, row, s3, unfold } = tools(page, address);
   const anonymousStatus = async (key) => (await fetch(`${process.env.AWS_ENDPOINT_URL}/${OWN}/${key}`)).status;
   /** The tab of the key that owns FOREIGN, with its tools. */
   let owner;
@@ -103,7 +95,7 @@ export function incidentChecks(browser, page, address, run) {
     "counts separate objects from versions, and an operator deletes all K2V items": async () => {
       for (const body of ["second", "third"]) await owner.s3("PUT", FOREIGN, "file", { body });
       const items = JSON.stringify(["a", "b", "c"].map((pk) => ({ pk, sk: "only", v: "YQ==" })));
-      await invoke(owner.page, "./k2v.js", "call", "POST", FOREIGN, {}, items);
+      await owner.invoke("./k2v.js", "call", "POST", FOREIGN, {}, items);
       await go("/buckets");
       await row(FOREIGN).getByText("and 2 noncurrent versions, 3 K2V items").waitFor();
       await go(`/buckets/${FOREIGN}/settings`);
@@ -119,7 +111,7 @@ export function incidentChecks(browser, page, address, run) {
     },
 
     "an owner disables a key of its bucket, and an operator disables the owner": async () => {
-      await invoke(owner.page, "./session.js", "admin", "POST", `/v1/buckets/${FOREIGN}/keys`, {
+      await owner.admin("POST", `/v1/buckets/${FOREIGN}/keys`, {
         name: "helper",
         writes: false,
       });
@@ -130,7 +122,7 @@ export function incidentChecks(browser, page, address, run) {
       await owner.button("Enable", row("helper", owner.page)).click();
       await owner.button("Disable…", row("helper", owner.page)).waitFor();
 
-      const presigned = await invoke(owner.page, "./s3.js", "link", process.env.AWS_ENDPOINT_URL, FOREIGN, "file", 600);
+      const presigned = await owner.invoke("./s3.js", "link", process.env.AWS_ENDPOINT_URL, FOREIGN, "file", 600);
       await go("/keys");
       await button("Disable…", row("tenant")).click();
       await button("Disable", dialog).click();

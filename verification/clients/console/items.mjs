@@ -12,18 +12,10 @@ const BINARY = Buffer.from([0, 255, 128, 65]);
 /** The checks, which run in order. `page` is signed in with an operator's key. */
 export function itemChecks(browser, page, address, run) {
   const BUCKET = `items-${run}`;
-  const dialog = page.getByRole("dialog");
-  const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-  const row = (name) => page.getByRole("row").filter({ hasText: name });
+  const { dialog, button, invoke, row } = tools(page, address);
   const rowCountIs = async (count) => {
     await page.waitForFunction((count) => document.querySelectorAll("tbody tr").length === count, count);
   };
-  /** Calls a function of one of the console's own modules. */
-  const invoke = (module, name, ...parameters) =>
-    page.evaluate(
-      async ([module, name, parameters]) => (await import(module))[name](...parameters),
-      [module, name, parameters],
-    );
   const insert = (items) => {
     const batch = items.map(([pk, sk, value]) => ({ pk, sk, v: value && Buffer.from(value).toString("base64") }));
     return invoke("./k2v.js", "call", "POST", BUCKET, {}, JSON.stringify(batch));

@@ -17,6 +17,7 @@ import {
   checkTrafficAndMap,
   checkWebsiteUrl,
 } from "./overview.mjs";
+import { tools } from "./tools.mjs";
 
 const WAIT = { timeout: 60_000 };
 
@@ -104,8 +105,7 @@ export async function loseAndReplace(browser, program) {
     page.setDefaultTimeout(WAIT.timeout);
     await page.getByRole("link", { name: "Cluster", exact: true }).click();
 
-    const dialog = page.getByRole("dialog");
-    const button = (name, within = page) => within.getByRole("button", { name, exact: true });
+    const { dialog, button } = tools(page, first.console);
     const verdict = (name, within = page) => within.getByRole("status").filter({ hasText: name }).waitFor();
     const overview = () => page.getByRole("link", { name: "Overview", exact: true }).click();
 

@@ -12,10 +12,7 @@ import { tools } from "./tools.mjs";
 export function sharingChecks(browser, page, address, run) {
   const [BUCKET, OTHER] = [`gift-${run}`, `private-${run}`];
   const PERSON = `<i>Bo</i> '$(id)' ${run}`;
-  const { s3, go, button, dialog, closed } = tools(page, address);
-  const adminIn = (tab, ...request) =>
-    tab.evaluate(async (request) => (await import("./session.js")).admin(...request), request);
-  const admin = (...request) => adminIn(page, ...request);
+  const { admin, s3, go, button, dialog, closed } = tools(page, address);
   const field = (name) => dialog.getByRole("textbox", { name });
   const fill = async (values) => {
     for (const [name, value] of Object.entries(values)) await field(name).fill(value);
@@ -74,7 +71,9 @@ export function sharingChecks(browser, page, address, run) {
         await assert.rejects(theirs("GET", OTHER, "diary"), /Access Denied/i);
         await assert.rejects(theirs("GET", OTHER), /Access Denied/i);
         await assert.rejects(theirs("PUT", `second-${run}`), /Access Denied|create/i);
-        await assert.rejects(adminIn(tab, "POST", `/v1/buckets/${BUCKET}/quota`, { bytes: null, objects: null }));
+        await assert.rejects(
+          tools(tab, address).admin("POST", `/v1/buckets/${BUCKET}/quota`, { bytes: null, objects: null }),
+        );
       });
       assert.equal((await admin("GET", `/v1/buckets/${BUCKET}`)).quota.bytes, 1024);
     },

@@ -42,10 +42,7 @@ if (!CONSOLE) {
 const browser = await open();
 const { page, errors } = await signedIn(browser, CONSOLE, { key, secret });
 const go = (place) => page.goto(`${CONSOLE}#${place}`);
-const { shareWithApplication, unfold } = tools(page, CONSOLE);
-const dialog = page.getByRole("dialog");
-const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-const row = (name) => page.getByRole("row").filter({ hasText: name });
+const { dialog, button, row, shareWithApplication, unfold } = tools(page, CONSOLE);
 const chooser = page.locator('input[type="file"][aria-label="Upload files"]');
 const file = (name, body) => ({ name, mimeType: "text/plain", buffer: Buffer.from(body) });
 

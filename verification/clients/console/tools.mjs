@@ -8,8 +8,17 @@ import { readFileSync } from "node:fs";
 /** @param {Page} page A signed-in tab. @param {string} address The URL of the console. */
 export function tools(page, address) {
   const dialog = page.getByRole("dialog");
+  /** Calls a function of one of the console's own modules. @param {string} module @param {string} name */
+  const invoke = (module, name, ...parameters) =>
+    page.evaluate(
+      async ([module, name, parameters]) => (await import(module))[name](...parameters),
+      [module, name, parameters],
+    );
   return {
     dialog,
+    invoke,
+    admin: (...request) => invoke("./session.js", "admin", ...request),
+    row: (name, tab = page) => tab.getByRole("row").filter({ hasText: name }),
     closed: () => dialog.waitFor({ state: "detached" }),
 
     /** @param {string} name @param {Page | import("playwright-core").Locator} [within] */

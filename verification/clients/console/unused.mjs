@@ -14,13 +14,7 @@ const BASIC_TABS = ["Objects", "Sharing", "Settings"];
 export function unusedChecks(browser, page, address, run) {
   const BUCKET = `unused-${run}`;
   const DETAILS = `**/v1/buckets/${BUCKET}`;
-  const { button, card, go, s3, unfold } = tools(page, address);
-  const invoke = (module, name, ...parameters) =>
-    page.evaluate(
-      async ([module, name, parameters]) => (await import(module))[name](...parameters),
-      [module, name, parameters],
-    );
-  const admin = (...request) => invoke("./session.js", "admin", ...request);
+  const { admin, button, card, go, invoke, s3, unfold } = tools(page, address);
   const links = (tab = page) => tab.getByRole("navigation", { name: "Bucket", exact: true }).getByRole("link");
   const link = (name, tab = page) => links(tab).filter({ hasText: name });
   /** The tabs of the bucket, once the response that selects them has been rendered. */

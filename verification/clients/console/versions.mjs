@@ -11,11 +11,8 @@ const ODD = "<img src=x onerror=alert(1)> a+b&c?versionId=%2F ü.txt";
 /** The checks, which run in order. `page` is signed in with a key that can create buckets. */
 export function versionChecks(browser, page, address, run) {
   const [BUCKET, LOCKED] = [`versions-${run}`, `locked-${run}`];
-  const dialog = page.getByRole("dialog");
-  const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-  const card = (name) => page.locator("section").filter({ has: page.getByRole("heading", { name }) });
+  const { dialog, closed, button, card, s3, reloadWith, shareWithApplication, unfold } = tools(page, address);
   const version = (index) => dialog.locator("tbody tr").nth(index);
-  const closed = () => dialog.waitFor({ state: "detached" });
   const go = (place) => tools(page, address).go(`/buckets/${place}`);
   const showDeleted = (tab = page) => tab.getByRole("switch", { name: "Show deleted objects" }).check();
   const historyHas = async (count) => {
@@ -23,7 +20,6 @@ export function versionChecks(browser, page, address, run) {
     await version(count).waitFor({ state: "detached" });
   };
 
-  const { s3, reloadWith, shareWithApplication, unfold } = tools(page, address);
   const put = (key, body, headers) => s3("PUT", BUCKET, key, { body, headers });
   const get = async (key) => (await s3("GET", BUCKET, key)).text;
   const setting = async (bucket, name) => (await s3("GET", bucket, "", { query: { [name]: "" } })).text;
