@@ -91,12 +91,12 @@ def until(
         time.sleep(interval_s)
 
 
-def reserve_ports(count: int) -> range:
+def reserve_ports(count: int, within: range = PORTS) -> range:
     """Consecutive free loopback ports, which other tests avoid even while nothing listens on them.
 
     A reservation is a socket in Linux's abstract namespace, named as in node/support/testkit/src/ports.rs.
     """
-    candidates = range(PORTS.start, PORTS.stop - count)
+    candidates = range(within.start, within.stop - count)
     for first in random.sample(candidates, len(candidates)):
         ports = range(first, first + count)
         with contextlib.suppress(OSError):
@@ -106,7 +106,7 @@ def reserve_ports(count: int) -> range:
                 socket.create_server(("127.0.0.1", port)).close()
                 _reservations.append(reservation)
             return ports
-    raise Stuck(f"there are no {count} consecutive free ports from {PORTS.start} to {PORTS.stop}")
+    raise Stuck(f"there are no {count} consecutive free ports from {within.start} to {within.stop}")
 
 
 def read_variables(path: Path) -> dict[str, str]:

@@ -14,31 +14,21 @@ stop() {
 trap stop EXIT
 trap 'exit 130' INT TERM
 
-# A port that nobody listens on, with room for the nodes above it.
-free_port() {
-  python3 - "$1" <<'PYTHON'
-import random, socket, sys
-for _ in range(100):
-    first, sockets = random.randrange(20000, 30000), []
-    try:
-        for port in range(first, first + int(sys.argv[1])):
-            sockets.append(socket.create_server(("127.0.0.1", port)))
-    except OSError:
-        continue
-    finally:
-        for opened in sockets:
-            opened.close()
-    print(first)
-    sys.exit()
-sys.exit("no free ports")
-PYTHON
+# export_variables FILE: exports the variables of a file such as `credentials.env`.
+export_variables() {
+  set -a
+  # shellcheck source=/dev/null
+  source "$1"
+  set +a
 }
 
 # start_node TRELLIS NODES [ARGUMENT...]: what follows is for `trellis dev`.
 start_node() {
   local binary=$1 nodes=$2 port
   shift 2
-  port=$(free_port "$((nodes + 1))")
+  # The reservation ends with this command, so it avoids the default range, in which other tests reserve their ports.
+  port=$(PYTHONPATH=${BASH_SOURCE[0]%/*}/.. python3 -B -c \
+    "import harness; print(harness.reserve_ports($nodes + 1, range(20_000, 30_000)).start)")
   # shellcheck disable=SC2034
   console=http://127.0.0.1:$((port + nodes))/console/
   mkdir -p "$work/data"
