@@ -57,7 +57,7 @@ class Disk:
             run("fsfreeze", "--freeze", self.path)
             run("fsfreeze", "--unfreeze", self.path)
             run("mount", "-o", "remount", self.path)
-            with Path(run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip()).open("rb") as device:
+            with Path(run("findmnt", "--noheadings", "--output", "SOURCE", self.path)).open("rb") as device:
                 os.posix_fadvise(device.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def usage(self, since: Usage = UNUSED) -> Usage:

@@ -5,8 +5,8 @@ import time
 
 from bench import Bench
 from clusters import Node
-from common import MIB
 from network import SLOW_MBIT, WIRE, A, B, C, D, Meter
+from system import MIB
 
 MONTH_S = 30 * 86400
 

@@ -11,9 +11,10 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
-from common import KIB, MIB, Action, run, succeeds
+from common import Action, succeeds
 from harness import Process, kill, until
 from network import A, B, C, Network, site_address
+from system import KIB, MIB, run
 
 BUCKET, REGION = "bench", "us-east-1"
 START_TIMEOUT_S = 180
@@ -180,9 +181,8 @@ class Trellis(Cluster):
         return node
 
     def _launch(self, node: Node) -> None:
-        # `data_folder` is the name that all releases accept.
         lines = [
-            'data_folder = "data"',
+            'data_dir = "data"',
             'cluster_secret_file = "../secret"',
             'first_access_key_file = "../key"',
             'admin.listen = "off"',

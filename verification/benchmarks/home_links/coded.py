@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from bench import Bench
 from clusters import Trellis
-from common import MIB
 from network import SITES, WIRE, A, B, C, Meter
+from system import MIB
 
 SIZE = 64 * MIB
 

@@ -1,7 +1,6 @@
-"""Units, commands and polling."""
+"""Failures and polling."""
 
 import math
-import subprocess
 import time
 from collections.abc import Callable
 
@@ -9,21 +8,11 @@ from boto3.exceptions import Boto3Error
 from botocore.exceptions import BotoCoreError, ClientError
 from s3transfer.exceptions import RetriesExceededError
 
-KIB, MIB = 1 << 10, 1 << 20
 # The ways in which an S3 request or a command fails.
 FAILURES = (BotoCoreError, ClientError, Boto3Error, RetriesExceededError, RuntimeError)
 
 Action = Callable[[], object]
 now = time.monotonic
-
-
-def run(*command: object) -> str:
-    """Returns the output of a command, or raises RuntimeError if it fails."""
-    words = [str(word) for word in command]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{' '.join(words)} failed: {done.stdout}{done.stderr}")
-    return done.stdout.strip()
 
 
 def succeeds(action: Action) -> bool:

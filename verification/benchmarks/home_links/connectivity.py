@@ -6,8 +6,9 @@ import time
 
 from bench import Bench
 from clusters import Node
-from common import MIB, succeeds
+from common import succeeds
 from network import WIRE, A, B, C, D, Meter
+from system import MIB
 
 
 def measure_service(bench: Bench, nodes: list[Node]) -> None:

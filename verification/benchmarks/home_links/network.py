@@ -19,14 +19,14 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from common import KIB, now, run, seconds_until
+from common import now, seconds_until
+from system import CLONE_NEWNET, KIB, libc, run
 
 SITES = range(6)
 A, B, C, D = SITES[:4]  # The sites after C are empty unless a scenario adds nodes to them.
 WIRE = 1500 / 1448  # IP bytes per byte of TCP payload.
 SLOW_MBIT = 5
-CLONE_NEWNET, TUNSETIFF, IFF_TUN_NO_PI = 0x40000000, 0x400454CA, 0x1001
-LIBC = ctypes.CDLL(None, use_errno=True)
+TUNSETIFF, IFF_TUN_NO_PI = 0x400454CA, 0x1001
 
 
 @dataclass(frozen=True)
@@ -37,11 +37,6 @@ class Links:
     rtt_ms: float
     queue_ms: float
     congestion_control: str
-
-
-def check_errno(result: int) -> None:
-    if result:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def per_site() -> "ctypes.Array[ctypes.c_double]":
@@ -70,7 +65,7 @@ class Network:
         self._tunnels: list[int] = []
         self.set_uplinks(links.mbit)
         for site in SITES:
-            check_errno(LIBC.unshare(CLONE_NEWNET))
+            libc("unshare", CLONE_NEWNET)
             self._namespaces.append(os.open("/proc/thread-self/ns/net", os.O_RDONLY))
             self._tunnels.append(os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK))
             fcntl.ioctl(self._tunnels[site], TUNSETIFF, struct.pack("16sH", b"wan", IFF_TUN_NO_PI))
@@ -86,7 +81,7 @@ class Network:
 
     def enter(self, site: int) -> None:
         """Moves this thread, and the threads and processes that it starts from now on, to a site."""
-        check_errno(LIBC.setns(self._namespaces[site], CLONE_NEWNET))
+        libc("setns", self._namespaces[site], CLONE_NEWNET)
 
     def set_address(self, site: int, host: int) -> None:
         self.enter(site)

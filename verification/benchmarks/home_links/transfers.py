@@ -14,8 +14,9 @@ from pathlib import Path
 from bench import Bench
 from boto3.s3.transfer import TransferConfig
 from clusters import BUCKET, REGION, Node
-from common import MIB, Action
+from common import Action
 from network import SLOW_MBIT, WIRE, A, B, C, D, Meter, site_address
+from system import MIB
 
 TRANSFER = TransferConfig(preferred_transfer_client="classic")  # The default outside EC2.
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from stores import REGION, Store, concurrently, download, run
+from stores import REGION, Store, concurrently, download
+from system import run
 
 REQUIRED = ("aws", "rclone", "restic")
 ASSETS = range(20)

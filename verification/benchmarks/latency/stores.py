@@ -5,7 +5,6 @@ import functools
 import http.client
 import os
 import secrets
-import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
@@ -18,20 +17,13 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from delay import relays
 from harness import Process, reserve_ports, until
+from system import run
 
 NODES = range(3)
 REGION = "us-east-1"
 START_TIMEOUT_S = 180
 
 T = TypeVar("T")
-
-
-def run(*command: str | Path, env: Mapping[str, str] | None = None, cwd: Path | None = None) -> str:
-    """Returns the output of a command, or raises RuntimeError if it fails."""
-    done = subprocess.run(command, env=env, cwd=cwd, capture_output=True, text=True, errors="replace", check=False)
-    if done.returncode:
-        raise RuntimeError(f"{' '.join(map(str, command))} failed: {done.stderr[-2000:]}")
-    return done.stdout.strip()
 
 
 def concurrently(function: Callable[[T], object], items: Iterable[T], threads: int) -> None:
