@@ -8,24 +8,19 @@ is mixed. Each must then be served by both versions.
 The exit status is 1 if the cluster broke a guarantee, and 2 if it got stuck or a feature was not exercised.
 """
 
-import argparse
-import contextlib
 import itertools
-import signal
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
-from pathlib import Path
 
 from client import Client
 from feature import Feature
 from harness import Stuck
 from keys import DisabledKeys, KeyPolicies, Sessions
-from nodes import Binary, Cluster, Node, Violation, until
+from nodes import Binary, Cluster, Node, Violation, run_check, until
 from objects import (
     Coding,
     Encryption,
@@ -172,29 +167,13 @@ class Run:
             print(f"{feature.name:22} {status}: {uses}")
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("old", type=Path, help="the released binary")
-    parser.add_argument("new", type=Path, help="the binary to upgrade to")
-    parser.add_argument("--directory", type=Path, help="an empty directory in which to keep the data and the logs")
-    arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
-    with contextlib.ExitStack() as resources:
-        directory = arguments.directory or Path(resources.enter_context(tempfile.TemporaryDirectory()))
-        run = Run(
-            Cluster(directory.resolve(), Binary(arguments.old.resolve()), Binary(arguments.new.resolve()), resources)
-        )
-        try:
-            run.execute()
-        except (Violation, Stuck) as error:
-            run.cluster.print_logs()
-            run.report()
-            print(f"FAIL {error}")
-            return 1 if isinstance(error, Violation) else 2
-    run.report()
-    print(f"PASS every feature works during an upgrade from {arguments.old.name} and a rollback")
-    return 0
+def check(cluster: Cluster) -> None:
+    run = Run(cluster)
+    try:
+        run.execute()
+    finally:
+        run.report()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_check(Cluster, check, __doc__, "every feature works during an upgrade and a rollback"))

@@ -1,12 +1,17 @@
 """A cluster of real processes, each of which can switch between two versions of `trellis`."""
 
+import argparse
 import contextlib
 import functools
 import json
+import signal
 import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import harness
 from harness import Process, Stuck, kill, read_variables, reserve_ports
@@ -189,3 +194,27 @@ class Cluster:
 
     def is_mixed(self) -> bool:
         return len({node.binary for node in self.nodes}) > 1
+
+
+C = TypeVar("C", bound=Cluster)
+
+
+def run_check(kind: type[C], check: Callable[[C], None], description: str, guarantee: str) -> int:
+    """Parses the command line, and runs the check on a new cluster. Returns the exit status."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("old", type=Path, help="the released binary")
+    parser.add_argument("new", type=Path, help="the binary to upgrade to")
+    parser.add_argument("--directory", type=Path, help="an empty directory in which to keep the data and the logs")
+    arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
+    with contextlib.ExitStack() as resources:
+        directory = arguments.directory or Path(resources.enter_context(tempfile.TemporaryDirectory()))
+        cluster = kind(directory.resolve(), Binary(arguments.old.resolve()), Binary(arguments.new.resolve()), resources)
+        try:
+            check(cluster)
+        except (Violation, Stuck) as error:
+            cluster.print_logs()
+            print(f"FAIL {error}")
+            return 1 if isinstance(error, Violation) else 2
+    print(f"PASS {guarantee}")
+    return 0

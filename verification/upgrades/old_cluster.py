@@ -1,15 +1,10 @@
 """What the checks of releases that cannot share a cluster with this version have in common."""
 
-import argparse
 import contextlib
-import signal
-import sys
-import tempfile
-from collections.abc import Callable
 from pathlib import Path
 
-from harness import Stuck, read_variables
-from nodes import PARTITIONS, Binary, Cluster, Node, Violation
+from harness import read_variables
+from nodes import PARTITIONS, Binary, Cluster, Node
 
 MEMBERS = 3
 MEMBER = """
@@ -56,23 +51,3 @@ class OldCluster(Cluster):
         node.start(self.old)
         self.wait_until_connected()
         return node
-
-
-def run_check(check: Callable[[OldCluster], None], description: str, guarantee: str) -> int:
-    """Parses the command line, and runs the check in a temporary directory. Returns the exit status."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("old", type=Path, help="the released binary")
-    parser.add_argument("new", type=Path, help="the binary to upgrade to")
-    arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
-    with contextlib.ExitStack() as resources:
-        directory = Path(resources.enter_context(tempfile.TemporaryDirectory()))
-        cluster = OldCluster(directory, Binary(arguments.old.resolve()), Binary(arguments.new.resolve()), resources)
-        try:
-            check(cluster)
-        except (Violation, Stuck) as error:
-            cluster.print_logs()
-            print(f"FAIL {error}")
-            return 1 if isinstance(error, Violation) else 2
-    print(f"PASS {guarantee}")
-    return 0

@@ -10,8 +10,8 @@ import sys
 from typing import Any
 
 from client import Client, Request
-from nodes import Node, Violation, until
-from old_cluster import OldCluster, run_check
+from nodes import Node, Violation, run_check, until
+from old_cluster import OldCluster
 
 # The number of digits by which messages name a node.
 SHORT_ID = 16
@@ -68,4 +68,4 @@ def check(cluster: OldCluster) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_check(check, __doc__, "an old node is rejected and reported until it is upgraded"))
+    sys.exit(run_check(OldCluster, check, __doc__, "an old node is rejected and reported until it is upgraded"))

@@ -18,8 +18,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from client import Client
 from feature import Feature
 from harness import Stuck
-from nodes import Node, Violation, until
-from old_cluster import OldCluster, run_check
+from nodes import Node, Violation, run_check, until
+from old_cluster import OldCluster
 
 NOTIFICATIONS = (
     b"<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::receiver:webhook</Queue>"
@@ -135,4 +135,4 @@ def check(cluster: OldCluster) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_check(check, __doc__, "a cluster that was stopped during a layout change keeps its objects and events"))
+    sys.exit(run_check(OldCluster, check, __doc__, "a cluster that was stopped during a layout change keeps its objects and events"))
