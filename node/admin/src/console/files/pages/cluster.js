@@ -17,9 +17,9 @@ import { NodeName } from "./zones.js";
  * @typedef {{ kind: "storage" | "absent", capacity_bytes: number } | { kind: "gateway" }} Role
  * @typedef {{ change: "assign", id: string, zone: string, role: Role, tags: string[] } | { change: "remove", id: string }} NewRole
  * @typedef {{ nodes: NewRole[], replication_factor: number | null, zone_redundancy: number | string | null, away: string | null,
- *   shares?: import("./coding.js").StagedShares }} StagedReport
+ *   shares: import("./coding.js").StagedShares }} StagedReport
  * @typedef {{ version: number, state: "settled" | "moving", replication_factor: number, zone_redundancy: number | string,
- *   desired_replication_factor: number, tolerance: { summary: string }, coding?: import("./coding.js").Coding,
+ *   desired_replication_factor: number, tolerance: { summary: string }, coding: import("./coding.js").Coding,
  *   partitions: number, usable_bytes: number, shares: number, shares_synced: number, staged: StagedReport, nodes: Node[],
  *   roles: { id: string, zone: string, role: Role, partitions: number, shares: number, shares_synced: number,
  *     is_connected: boolean }[],
@@ -244,7 +244,7 @@ const InviteDialog = ({ layout, open, onClose }) => {
 
 /** A layout has at most one witness, and then no erasure code. @param {{ layout: Layout, isWitness?: boolean }} props */
 const Witness = ({ layout: { coding }, isWitness }) =>
-  (isWitness || !(coding?.witness || coding?.erasure_code)) &&
+  (isWitness || !(coding.witness || coding.erasure_code)) &&
   html`<label>
     <input type="checkbox" name="witness" defaultChecked=${isWitness} /> Witness: votes beside two storage sites, and holds large objects only while one is offline
   </label>`;

@@ -48,28 +48,26 @@ export function Redundancy({ bucket, canEdit, reload }) {
   <//>`;
 }
 
-/** The entries for a layout's list of facts. @param {{ coding?: Coding, name: (id: string) => string }} props */
+/** The entries for a layout's list of facts. @param {{ coding: Coding, name: (id: string) => string }} props */
 export const CodingFacts = ({ coding, name }) => html`
-  ${coding?.erasure_code && html`<dt>Erasure code</dt><dd>${coding.erasure_code}, for up to ${bytes(coding.usable_bytes ?? 0)} in coded buckets</dd>`}
-  ${coding?.witness && html`<dt>Witness</dt><dd>${name(coding.witness)}</dd>`}
+  ${coding.erasure_code && html`<dt>Erasure code</dt><dd>${coding.erasure_code}, for up to ${bytes(coding.usable_bytes ?? 0)} in coded buckets</dd>`}
+  ${coding.witness && html`<dt>Witness</dt><dd>${name(coding.witness)}</dd>`}
 `;
 
-/** @param {{ coding?: Coding }} props */
-export const CodingNotes = ({ coding }) => coding?.notes.map((note) => html`<p class="hint">${sentence(note)}</p>`);
+/** @param {{ coding: Coding }} props */
+export const CodingNotes = ({ coding }) => coding.notes.map((note) => html`<p class="hint">${sentence(note)}</p>`);
 
-/** @param {StagedShares | undefined} shares @param {(id: string) => string} name */
+/** @param {StagedShares} shares @param {(id: string) => string} name */
 export const describeStagedShares = (shares, name) => [
-  shares?.erasure_code && `Erasure code: ${shares.erasure_code}`,
-  shares?.allow_zone_loss && "Allow the loss of one zone to destroy coded data",
-  ...Object.entries(shares?.witnesses ?? {}).map(
-    ([id, isWitness]) => `${name(id)} is ${isWitness ? "the" : "not a"} witness`,
-  ),
+  shares.erasure_code && `Erasure code: ${shares.erasure_code}`,
+  shares.allow_zone_loss && "Allow the loss of one zone to destroy coded data",
+  ...Object.entries(shares.witnesses).map(([id, isWitness]) => `${name(id)} is ${isWitness ? "the" : "not a"} witness`),
 ];
 
 /** @param {{ layout: import("./cluster.js").Layout, stage: import("./cluster.js").Stage, onClose: () => void }} props */
 export function CodeDialog({ layout, stage, onClose }) {
   const { shares } = layout.staged;
-  const current = shares?.erasure_code ?? layout.coding.erasure_code ?? "none";
+  const current = shares.erasure_code ?? layout.coding.erasure_code ?? "none";
   const save = (/** @type {FormData} */ form) =>
     stage({ change: "shares", erasure_code: form.get("code"), allow_zone_loss: form.has("zone-loss") });
   return html`<${FormDialog} title="Erasure code" button="Stage" save=${save} onClose=${onClose}>
@@ -83,7 +81,7 @@ export function CodeDialog({ layout, stage, onClose }) {
       The code applies only to buckets in whose settings you enable it. Its number of nodes becomes the replication factor of all other data. Use 2+1 only for data that also exists elsewhere.
     </p>
     <label>
-      <input type="checkbox" name="zone-loss" defaultChecked=${shares?.allow_zone_loss} /> Accept that the loss of one zone can destroy coded data
+      <input type="checkbox" name="zone-loss" defaultChecked=${shares.allow_zone_loss} /> Accept that the loss of one zone can destroy coded data
     </label>
   <//>`;
 }

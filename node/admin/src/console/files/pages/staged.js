@@ -11,7 +11,7 @@ import { CodingFacts, CodingNotes, describeStagedShares } from "./coding.js";
  * @typedef {import("./cluster.js").Layout} Layout
  * @typedef {{ version: number, hash: string, usable_bytes_before: number, usable_bytes_after: number, moves: number,
  *   replication_factor: number, replication_factor_before: number, desired_replication_factor: number,
- *   replication_warning: string | null, tolerance: { summary: string }, coding?: import("./coding.js").Coding,
+ *   replication_warning: string | null, tolerance: { summary: string }, coding: import("./coding.js").Coding,
  *   copies: { counted: { bytes: number }, uncounted: number }, seconds_while_serving: number, not_connected: string[], left_out: string[],
  *   stays: string | null, room: { too_small: { id: string, lacking_bytes: number }[] }, stuck: { partitions: number, of: number } | null,
  *   disk_space: { low: { id: string, holds: string, needed_bytes: number, free_bytes: number }[], unknown: string[] },
