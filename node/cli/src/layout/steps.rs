@@ -103,12 +103,12 @@ pub(crate) struct Config {
     zone_redundancy: Option<Redundancy>,
     /// How the next layout treats nodes that have been offline for a long time: migrate their data to other nodes
     /// (`leave-out`, the default), or wait for them (`keep`).
-    #[arg(long, value_name = "keep|leave-out", value_parser = parse_offline_policy)]
+    #[arg(long = "away", value_name = "keep|leave-out", value_parser = parse_offline_policy)]
     offline: Option<OfflinePolicy>,
     /// Automatically re-replicate the data of a node that has been offline for this time, such as 24h, and readmit the
     /// node once it has been back for this time. The default is `off`.
     #[arg(long, value_name = "DURATION|off", value_parser = parse_duration_or_off)]
-    #[arg(conflicts_with_all = ["replication_factor", "erasure_code", "allow_zone_loss", "zone_redundancy", "away"])]
+    #[arg(conflicts_with_all = ["replication_factor", "erasure_code", "allow_zone_loss", "zone_redundancy", "offline"])]
     heal_after: Option<DurationOrOff>,
     #[command(flatten)]
     admin: AdminArgs,
