@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from client import Client
+from client import Client, Request
 from feature import Feature
 from harness import Stuck
 from nodes import Node, Violation, run_check, until
@@ -74,13 +74,13 @@ class Objects(Feature):
 
     @contextlib.contextmanager
     def being_read(self, node: Node) -> Iterator[None]:
-        """Keeps reading an object in the background."""
-        key, content = next(iter(self.objects.items()))
+        """Keeps the node busy with reads. They are not checked, because the cluster loses its quorum meanwhile."""
+        request = Request("GET", f"{self.bucket}/{next(iter(self.objects))}")
         is_done = threading.Event()
 
         def read() -> None:
             while not is_done.wait(READ_INTERVAL_S):
-                self.send(node, "GET", key).expect(200, body=content)
+                self.client.send_once(node, request)
 
         with ThreadPoolExecutor(1) as pool:
             reader = pool.submit(read)
