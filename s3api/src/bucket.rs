@@ -236,14 +236,16 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The rate limits of an access key on one server. A limit of 0 means unlimited.
+/// The rate limits of an access key on each node. 0 means no limit. If a field is null or omitted, the limit in the
+/// node's configuration applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Rate {
-    /// Requests per second; `None` selects the server's default.
+    /// The maximum number of requests per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
-    /// Bytes of request and response bodies per second; `None` selects the server's default.
+    /// The maximum throughput of request and response bodies, in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }

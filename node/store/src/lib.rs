@@ -36,8 +36,6 @@ pub mod common;
 pub mod data;
 pub(crate) mod encryption;
 mod events;
-#[cfg(feature = "schema")]
-pub mod schema;
 pub mod workers;
 
 use std::sync::Arc;

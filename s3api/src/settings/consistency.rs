@@ -18,38 +18,41 @@ pub const OFFLINE_MAX_S: u32 = 30 * 86_400;
 
 /// The guarantee of a GET or HEAD.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ReadMode {
     /// The read sees every acknowledged write, and needs a quorum.
     #[default]
     Linearizable,
-    /// As `Bounded`, and the read is no older than the client's session token.
+    /// As `bounded`, and the read is no older than the client's session token.
     Session,
-    /// The nearest replica serves the read, within a staleness bound.
+    /// The nearest replica serves the read, within the staleness bound.
     Bounded,
 }
 
-/// How the objects of a bucket are read.
+/// How the objects of a bucket are read. In a request, an omitted field has its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Consistency {
-    /// The mode of requests that do not choose one.
+    /// The mode of requests that do not choose one. The default is `linearizable`.
     pub mode: ReadMode,
-    /// Whether requests may choose a mode with local reads although `mode` is linearizable.
+    /// Whether requests may choose a local mode although `mode` is `linearizable`.
     pub per_request: bool,
-    /// The staleness bound of local reads, in seconds.
+    /// The staleness bound of local reads, from 1 to 3600 seconds.
     pub max_stale_s: u32,
-    /// For how many seconds beyond that bound a site without a quorum keeps serving bounded reads.
+    /// For how many seconds beyond that bound a site without a quorum keeps serving bounded reads, up to 30 days.
     pub offline_s: u32,
-    /// Whether such a site also serves signed requests, although it cannot learn that a key was revoked.
+    /// Whether such a site also serves signed requests, although it cannot learn that an access key was revoked.
     pub offline_signed: bool,
 }
 
 /// The configuration of a bucket in which every key ends in the SHA-256 of its object. It is fixed at creation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ContentAddressing {
-    /// Whether objects can be deleted, by request or by a lifecycle rule.
+    /// Whether objects can be deleted, by a request or by a lifecycle rule.
     pub allow_delete: bool,
 }
 

@@ -15,9 +15,11 @@ use crate::object::Metadata;
 
 /// A setting that opens a bucket to anonymous users or to every access key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "PublicSetting"))]
 #[serde(rename_all = "kebab-case")]
 pub enum PublicThrough {
-    /// The read permission for [`EVERYONE`].
+    /// The read permission for everyone.
     Permission,
     /// The bucket policy.
     Policy,
@@ -29,6 +31,7 @@ pub enum PublicThrough {
 
 /// The objects that a website serves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum WebsiteScope {
     /// Every object in the bucket, unless the policy denies it.

@@ -14,8 +14,9 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-/// The limits on the usage of a bucket. `None` means unlimited.
+/// The quota of a bucket. A null or omitted field means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Quota {
     /// The maximum number of objects.

@@ -37,12 +37,9 @@ pub struct BucketSummary {
     #[cfg_attr(test, schemars(with = "Option<crate::schemas::Usage>"))]
     pub usage: Option<Usage>,
     /// The quota of the bucket.
-    #[cfg_attr(test, schemars(with = "crate::schemas::Quota"))]
     pub quota: Quota,
     /// The read modes of the bucket.
-    #[cfg_attr(test, schemars(with = "crate::schemas::Consistency"))]
     pub consistency: Consistency,
     /// The configuration of a content-addressed bucket. Null for other buckets.
-    #[cfg_attr(test, schemars(with = "Option<crate::schemas::ContentAddressing>"))]
     pub content_addressing: Option<ContentAddressing>,
 }

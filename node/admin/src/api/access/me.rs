@@ -78,7 +78,6 @@ pub struct MyStorage {
     #[cfg_attr(test, schemars(with = "Option<crate::schemas::Usage>"))]
     pub usage: Option<Usage>,
     /// The quota of the bucket.
-    #[cfg_attr(test, schemars(with = "crate::schemas::Quota"))]
     pub quota: Quota,
 }
 

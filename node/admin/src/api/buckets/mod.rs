@@ -129,7 +129,6 @@ pub struct BucketReport {
     /// The access keys that the bucket policy names.
     pub policy_keys: Vec<NamedKey>,
     /// The objects that the website serves, or would serve if it were enabled.
-    #[cfg_attr(test, schemars(with = "crate::schemas::WebsiteScope"))]
     pub website_scope: WebsiteScope,
     #[serde(flatten)]
     pub versioning: BucketVersioning,

@@ -9,6 +9,9 @@ use trellis_identity::{
     ImportedRole, NewProvider, NewRole, ProviderChange, ProviderReport, Role, RoleChange, SignInChoice,
     SignInParameters, SignInRequest, SignInSession, TokenTest, TokenTestReport,
 };
+use trellis_s3api::bucket::Rate;
+use trellis_s3api::settings::consistency::Consistency;
+use trellis_s3api::settings::quota::Quota;
 use trellis_store::access::identity::Attachments;
 use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
 
@@ -32,7 +35,6 @@ use crate::layout::adopt::{Adopt, AdoptionReport};
 use crate::layout::join::JoinProgress;
 use crate::layout::{Applied, Apply, ChangeRequest, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::notify::{DestinationReport, NewDestination};
-use crate::schemas::{Consistency, Quota, Rate};
 use crate::status::peers::settings::NodeListeners;
 use crate::{
     BandwidthChange, BandwidthReport, BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion,

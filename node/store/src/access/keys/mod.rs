@@ -91,7 +91,6 @@ pub struct KeySummary {
     pub ends_ms: Option<u64>,
     /// The rate limits of the key on each node.
     #[serde(default, skip_serializing_if = "Rate::is_unset")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Rate"))]
     pub rate: Rate,
     /// The ID of the access key that created this key, or `token NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
