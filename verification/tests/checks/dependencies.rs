@@ -36,65 +36,73 @@ struct Rule {
     forbidden: &'static [&'static str],
 }
 
+/// The values of the fields that a rule omits.
+const DEFAULT: Rule = Rule {
+    package: "",
+    internal: &[],
+    test_only: &[],
+    external_only: None,
+    forbidden: &["stateright"],
+};
+
+impl Rule {
+    /// The rule of a support crate, which may depend only on these external crates.
+    const fn leaf(package: &'static str, external: &'static [&'static str]) -> Rule {
+        Rule {
+            package,
+            external_only: Some(external),
+            forbidden: &[],
+            ..DEFAULT
+        }
+    }
+}
+
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
 const RULES: [Rule; 25] = [
     Rule {
         package: "trellis-spec",
-        internal: &[],
-        test_only: &[],
         external_only: Some(&["serde", "blake2"]),
         forbidden: &[LOCKS, "tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-model",
         internal: &["trellis-spec", "trellis-text"],
-        test_only: &[],
-        external_only: None,
         forbidden: &["tokio", "sled", "hyper", "rustls"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-s3api",
         internal: &["trellis-md5", "trellis-units"],
         test_only: &["trellis-testkit", "trellis-s3api-testing"],
-        external_only: None,
         forbidden: &["sled", "stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-s3api-testing",
         internal: &["trellis-s3api"],
-        test_only: &[],
-        external_only: None,
         forbidden: &["sled", "stateright"],
+        ..DEFAULT
     },
-    Rule {
-        package: "trellis-md5",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&["fearless_simd"]),
-        forbidden: &[],
-    },
+    Rule::leaf("trellis-md5", &["fearless_simd"]),
     Rule {
         package: "trellis-env",
         internal: &["trellis-spec", "trellis-boxed", "trellis-units", "trellis-text"],
-        test_only: &[],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-storage",
         internal: &["trellis-spec", "trellis-env", "trellis-mincore"],
         test_only: &["trellis-strategies"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-link",
         internal: &["trellis-spec", "trellis-env"],
         test_only: &["trellis-strategies"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-cluster",
@@ -106,8 +114,7 @@ const RULES: [Rule; 25] = [
             "trellis-link",
         ],
         test_only: &["trellis-strategies"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-store",
@@ -125,8 +132,7 @@ const RULES: [Rule; 25] = [
             "trellis-identity",
             "trellis-s3api-testing",
         ],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-config",
@@ -141,15 +147,12 @@ const RULES: [Rule; 25] = [
             "trellis-text",
         ],
         test_only: &["trellis-strategies"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-identity",
         internal: &["trellis-s3api", "trellis-env", "trellis-store"],
-        test_only: &[],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-admin",
@@ -165,73 +168,31 @@ const RULES: [Rule; 25] = [
             "trellis-identity",
         ],
         test_only: &["trellis-strategies"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-mirror",
         internal: &["trellis-spec", "trellis-s3api", "trellis-env", "trellis-text"],
         test_only: &["trellis-s3api-testing"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-strategies",
         internal: &["trellis-env"],
-        test_only: &[],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-testkit",
         // Its signer tests the server's verification, so it must not share code with the server.
         internal: &[],
-        test_only: &[],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
-    Rule {
-        package: "trellis-text",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&["encoding_rs", "thiserror"]),
-        forbidden: &[],
-    },
-    Rule {
-        package: "trellis-units",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&["thiserror"]),
-        forbidden: &[],
-    },
-    Rule {
-        package: LOCKS,
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&[]),
-        forbidden: &[],
-    },
-    Rule {
-        package: "trellis-mincore",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&["libc", "memmap2", "rustix"]),
-        forbidden: &[],
-    },
-    Rule {
-        package: "trellis-boxed",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&["quote", "syn"]),
-        forbidden: &[],
-    },
-    Rule {
-        package: "trellis-commit",
-        internal: &[],
-        test_only: &[],
-        external_only: Some(&[]),
-        forbidden: &[],
-    },
+    Rule::leaf("trellis-text", &["encoding_rs", "thiserror"]),
+    Rule::leaf("trellis-units", &["thiserror"]),
+    Rule::leaf(LOCKS, &[]),
+    Rule::leaf("trellis-mincore", &["libc", "memmap2", "rustix"]),
+    Rule::leaf("trellis-boxed", &["quote", "syn"]),
+    Rule::leaf("trellis-commit", &[]),
     Rule {
         package: "trellis-cli",
         internal: &[
@@ -248,9 +209,7 @@ const RULES: [Rule; 25] = [
             "trellis-admin",
             "trellis-text",
         ],
-        test_only: &[],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-node",
@@ -268,8 +227,7 @@ const RULES: [Rule; 25] = [
             "trellis-identity",
         ],
         test_only: &["trellis-admin", "trellis-testkit"],
-        external_only: None,
-        forbidden: &["stateright"],
+        ..DEFAULT
     },
     Rule {
         package: "trellis-verification",
@@ -292,8 +250,8 @@ const RULES: [Rule; 25] = [
             "trellis-testkit",
         ],
         test_only: &["trellis-mincore", "trellis-strategies"],
-        external_only: None,
         forbidden: &[],
+        ..DEFAULT
     },
 ];
 
