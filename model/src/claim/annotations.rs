@@ -10,10 +10,7 @@ const TWO_DELETIONS: &str = "a deletion, and a second one after a legal hold";
 const FAST_CLOCK: &str = "a deletion through a node whose clock is ahead";
 
 fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        particulars: WorldConfig::Annotations,
-        ..Size::events(script, description, unique)
-    }
+    Size::new(WorldConfig::Annotations, script, description, unique)
 }
 
 pub(super) fn claim() -> Claim {

@@ -257,17 +257,7 @@ fn mutants() -> Vec<Mutant> {
 }
 
 fn small(script: &'static str, description: &'static str, unique: usize, plan: Plan) -> Size {
-    Size {
-        script,
-        about: description,
-        replicas: 3,
-        particulars: WorldConfig::Blocks(plan),
-        search: Search::Exhaustive,
-        unique: Some(unique),
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
-    }
+    Size::new(WorldConfig::Blocks(plan), script, description, unique)
 }
 
 fn large(

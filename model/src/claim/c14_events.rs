@@ -4,7 +4,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 pub(super) fn claim() -> Claim {
     Claim {
@@ -13,23 +13,22 @@ pub(super) fn claim() -> Claim {
              notifications arrive in the order of the changes, regardless of which nodes coordinated them.",
         source: "own",
         sizes: vec![
-            Size::events("AB", "two changes through two nodes", 250),
-            Size::events("AAB", "three changes, two through one node", 24_953).took(0),
-            Size::events("ABC", "three changes through three nodes", 107_486).took(1),
+            size("AB", "two changes through two nodes", 250),
+            size("AAB", "three changes, two through one node", 24_953).took(0),
+            size("ABC", "three changes through three nodes", 107_486).took(1),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::ToldUnasked,
-                Size::events("AB", "two changes through two nodes", None),
-            ),
+            Mutant::rule(Flaw::ToldUnasked, size("AB", "two changes through two nodes", None)),
             Mutant::rule(
                 Flaw::ToldBeforeUnsettled,
-                Size::events("AB", "two changes through two nodes", None),
+                size("AB", "two changes through two nodes", None),
             ),
-            Mutant::rule(
-                Flaw::ToldBeforeOlder,
-                Size::events("AB", "two changes through two nodes", None),
-            ),
+            Mutant::rule(Flaw::ToldBeforeOlder, size("AB", "two changes through two nodes", None)),
         ],
     }
+}
+
+/// Each letter of the script is a change of one row through that node.
+fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Size {
+    Size::new(WorldConfig::Events, script, description, unique)
 }

@@ -9,7 +9,8 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Size, WorldConfig};
+use super::{Claim, Mutant, Size, WorldConfig};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::causal::{Guarantee, Setup};
 use crate::worlds::exception::Exception;
@@ -355,10 +356,7 @@ pub(super) fn k6() -> Claim {
 }
 
 fn index_size(script: &'static str, states: usize) -> Size {
-    Size {
-        particulars: WorldConfig::ItemIndex,
-        ..Size::events(script, "K2V, ABC, 3 rounds", states)
-    }
+    Size::new(WorldConfig::ItemIndex, script, "K2V, ABC, 3 rounds", states)
 }
 
 fn with_layouts(layouts: &'static [&'static str], setup: Setup) -> Setup {
@@ -384,15 +382,9 @@ fn with_lost_row(setup: Setup) -> Setup {
 
 fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize>) -> Size {
     Size {
-        script,
-        about: "K2V",
         replicas: setup.layouts[0].len() as u8,
-        particulars: WorldConfig::Causal(setup),
         search,
-        unique,
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
+        ..Size::new(WorldConfig::Causal(setup), script, "K2V", unique)
     }
 }
 
@@ -407,13 +399,6 @@ fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
 fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
     let walks = 50_000;
     large(size(script, setup, Search::Biased { seed: 0, walks }, Some(states)))
-}
-
-fn large(size: Size) -> Size {
-    Size {
-        effort: Effort::Large,
-        ..size
-    }
 }
 
 /// A size whose walks search for a violation of one guarantee.

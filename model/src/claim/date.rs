@@ -41,7 +41,6 @@ pub(super) fn claim() -> Claim {
 fn size(script: &'static str, description: &'static str, unique: Option<usize>) -> Size {
     Size {
         replicas: script.len() as _,
-        particulars: WorldConfig::Date,
-        ..Size::events(script, description, unique)
+        ..Size::new(WorldConfig::Date, script, description, unique)
     }
 }

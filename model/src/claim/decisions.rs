@@ -3,7 +3,8 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Size, WorldConfig};
+use super::{Claim, Mutant, Size, WorldConfig};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::decisions::Topic;
 
@@ -460,15 +461,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::LostRows => "corrupt replicas",
         Topic::Backup => "one repository",
     };
-    Size {
-        particulars: WorldConfig::Decision(topic),
-        ..Size::events(script, description, states)
-    }
-}
-
-fn large(size: Size) -> Size {
-    let effort = Effort::Large;
-    Size { effort, ..size }
+    Size::new(WorldConfig::Decision(topic), script, description, states)
 }
 
 /// A breadth-first search, which finds the shortest counterexample.

@@ -7,10 +7,7 @@ use trellis_spec::flaw::Flaw;
 use super::{Claim, Mutant, Size, WorldConfig};
 
 fn size(script: &'static str, unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        particulars: WorldConfig::DerivedRow,
-        ..Size::events(script, "lost on one replica", unique)
-    }
+    Size::new(WorldConfig::DerivedRow, script, "lost on one replica", unique)
 }
 
 pub(super) fn claim() -> Claim {

@@ -25,8 +25,10 @@ pub(super) fn claim() -> Claim {
 }
 
 fn size(script: &'static str, states: Option<usize>) -> Size {
-    Size {
-        particulars: WorldConfig::Holds,
-        ..Size::events(script, "a new ballot before every round of a read", states)
-    }
+    Size::new(
+        WorldConfig::Holds,
+        script,
+        "a new ballot before every round of a read",
+        states,
+    )
 }

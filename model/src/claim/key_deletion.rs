@@ -5,10 +5,10 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 
 pub(super) fn claim() -> Claim {
-    let mutant = |flaw| Mutant::rule(flaw, Size::keys("Aa", "a write and a lock through one node", None));
+    let mutant = |flaw| Mutant::rule(flaw, size("Aa", "a write and a lock through one node", None));
     Claim {
         name: "key-deletion",
         sentence: "A write that uses an encryption key takes effect before the key is erased or never, however long the \
@@ -16,9 +16,9 @@ pub(super) fn claim() -> Claim {
                    block the deletion.",
         source: "own",
         sizes: vec![
-            Size::keys("AA", "two writes through one node", 2_465),
-            Size::keys("Aa", "a write and a lock through one node", 2_536),
-            Size::keys("AAb", "two writes through one node, and a lock through another", 48_171),
+            size("AA", "two writes through one node", 2_465),
+            size("Aa", "a write and a lock through one node", 2_536),
+            size("AAb", "two writes through one node, and a lock through another", 48_171),
         ],
         mutants: [
             Flaw::KeyReadBeforeIntent,
@@ -31,4 +31,9 @@ pub(super) fn claim() -> Claim {
         .map(mutant)
         .into(),
     }
+}
+
+/// Each letter of the script is a write through that node, during which an encryption key is deleted.
+fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Size {
+    Size::new(WorldConfig::Keys, script, description, unique)
 }

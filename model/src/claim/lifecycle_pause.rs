@@ -22,8 +22,10 @@ pub(super) fn claim() -> Claim {
 }
 
 fn size(states: Option<usize>) -> Size {
-    Size {
-        particulars: WorldConfig::Lifecycle,
-        ..Size::events("WWRRCSFF", "six requests and two forces in any order", states)
-    }
+    Size::new(
+        WorldConfig::Lifecycle,
+        "WWRRCSFF",
+        "six requests and two forces in any order",
+        states,
+    )
 }

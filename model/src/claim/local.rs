@@ -9,8 +9,9 @@ use trellis_spec::flaw::Flaw;
 use super::shards::With::{
     Crashes, Delays, Everything, Faults, Legacy, Opening, Purges, Repairs, Skew, SourceLayout, Versioned,
 };
-use super::shards::{self, ScriptSetup, exhaustive, large, size, world};
+use super::shards::{self, ScriptSetup, exhaustive, size, world};
 use super::{Claim, Mutant, Size};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::shards::Moves::{Chain, Fixed, Merge, Split};
 use crate::worlds::shards::{Guarantee, LocalReads};

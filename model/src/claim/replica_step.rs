@@ -10,8 +10,7 @@ use super::{Claim, Mutant, Size, WorldConfig};
 fn size(script: &'static str, unique: impl Into<Option<usize>>) -> Size {
     Size {
         replicas: 1,
-        particulars: WorldConfig::ReplicaStep,
-        ..Size::events(script, "one key", unique)
+        ..Size::new(WorldConfig::ReplicaStep, script, "one key", unique)
     }
 }
 

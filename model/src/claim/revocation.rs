@@ -12,10 +12,7 @@ const TWO_RUNS: (&str, &str) = ("ABT:ab", "a revocation that another node repeat
 const THIEF_ROTATES: (&str, &str) = ("ABT:aT", "a revocation while the thief rotates the secret");
 
 fn size((script, description): (&'static str, &'static str), unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        particulars: WorldConfig::Revocation,
-        ..Size::events(script, description, unique)
-    }
+    Size::new(WorldConfig::Revocation, script, description, unique)
 }
 
 pub(super) fn claim() -> Claim {

@@ -11,7 +11,8 @@ use self::With::{
     Crashes, Delays, DestinationLayout, Everything, Faults, Legacy, Opening, Purges, Repairs, Skew, SourceLayout,
     TwoMovers, Versioned,
 };
-use super::{Claim, Effort, Mutant, Size, WorldConfig};
+use super::{Claim, Mutant, Size, WorldConfig};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::shards::Moves::{self, *};
 use crate::worlds::shards::{Bucket, Setup};
@@ -378,20 +379,15 @@ pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], op
 }
 
 pub(super) fn size((script, setup): ScriptSetup, search: Search, unique: Option<usize>) -> Size {
+    let description = if matches!(search, Search::Biased { .. }) {
+        "walks"
+    } else {
+        "exhaustive"
+    };
     Size {
-        script,
-        about: if matches!(search, Search::Biased { .. }) {
-            "walks"
-        } else {
-            "exhaustive"
-        },
         replicas: setup.replicas.into_iter().sum::<usize>() as u8,
-        particulars: WorldConfig::Shards(setup),
         search,
-        unique,
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
+        ..Size::new(WorldConfig::Shards(setup), script, description, unique)
     }
 }
 
@@ -415,13 +411,6 @@ fn walks(world: ScriptSetup, small_states: usize, large_states: usize) -> [Size;
             ..walks(1_000, 4_000, large_states)
         }),
     ]
-}
-
-pub(super) fn large(size: Size) -> Size {
-    Size {
-        effort: Effort::Large,
-        ..size
-    }
 }
 
 pub(super) fn mutant(flaw: Flaw, world: ScriptSetup, seed: u64) -> Mutant {

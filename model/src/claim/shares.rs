@@ -38,10 +38,7 @@ const REENTRY: &str = "a former owner returns during the transition";
 const THREE_LAYOUTS: &str = "three layouts";
 
 fn exhaustive((script, description): Case, unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        particulars: WorldConfig::Shares,
-        ..Size::events(script, description, unique)
-    }
+    Size::new(WorldConfig::Shares, script, description, unique)
 }
 
 fn large(case: Case, unique: usize) -> Size {

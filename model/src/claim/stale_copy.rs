@@ -5,7 +5,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size, decisions};
+use super::{Claim, Mutant, Size, WorldConfig, decisions};
 use crate::worlds::decisions::Topic;
 use crate::worlds::exception::Exception;
 
@@ -14,7 +14,7 @@ const FAILED_STARTS: &str = "a snapshot is restored, and starts fail";
 const NOT_RESTORED: &str = "no snapshot, but an earlier release and an unrecorded start";
 
 pub(super) fn claim() -> Claim {
-    let mutant = |flaw, script, description| Mutant::rule(flaw, Size::stale_copy(script, description, None));
+    let mutant = |flaw, script, description| Mutant::rule(flaw, size(script, description, None));
     Claim {
         name: "stale-copy",
         sentence: "A node never serves a peer to which it has reported a write that its log no longer contains, however often it \
@@ -24,10 +24,10 @@ pub(super) fn claim() -> Claim {
                    An adoption clears only the rejections for writes that preceded it.",
         source: "own",
         sizes: vec![
-            Size::stale_copy("WWSSSR", RESTORED, 36_980),
-            Size::stale_copy("WSSFFR", FAILED_STARTS, 20_935),
-            Size::stale_copy("WSSOU", NOT_RESTORED, 11_452),
-            Size::stale_copy(
+            size("WWSSSR", RESTORED, 36_980),
+            size("WSSFFR", FAILED_STARTS, 20_935),
+            size("WSSOU", NOT_RESTORED, 11_452),
+            size(
                 "WSSFLP",
                 "no snapshot, but the history and a peer's positions are lost",
                 4_256,
@@ -39,7 +39,7 @@ pub(super) fn claim() -> Claim {
                 about: "two adoptions",
                 ..decisions::size(Topic::Adoptions, "a:WWRAANC", 2_095)
             },
-            Size::stale_copy("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
+            size("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
         ],
         mutants: vec![
             mutant(Flaw::RejectionNotPersisted, "WSSR", RESTORED),
@@ -56,4 +56,9 @@ pub(super) fn claim() -> Claim {
             decisions::mutant(Flaw::PositionBeforeAdoptionRejects, Topic::Adoptions, "a:WRANC"),
         ],
     }
+}
+
+/// The restarts and other events of one node happen in any order.
+fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Size {
+    Size::new(WorldConfig::StaleCopy, script, description, unique)
 }

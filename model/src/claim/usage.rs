@@ -4,7 +4,7 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Mutant, Size};
+use super::{Claim, Mutant, Size, WorldConfig};
 use crate::worlds::usage::Layouts;
 
 const STABLE: Layouts = &[&[0, 1, 2]];
@@ -17,17 +17,19 @@ pub(super) fn claim() -> Claim {
                    no object whose deletion was.",
         source: "own; quorum intersection",
         sizes: vec![
-            Size::usage("W;DEL|W@1", "ABC", 28_632, STABLE).took(0),
-            Size::usage("W;W|W@1", "ABC", 42_510, STABLE).took(0),
-            Size::usage("W;DEL", "ABC, then CDE", 24_387, MOVING).took(0),
+            size("W;DEL|W@1", "ABC", 28_632, STABLE).took(0),
+            size("W;W|W@1", "ABC", 42_510, STABLE).took(0),
+            size("W;DEL", "ABC, then CDE", 24_387, MOVING).took(0),
         ],
         mutants: vec![
-            Mutant::rule(Flaw::UsageBelowQuorum, Size::usage("W", "ABC", None, STABLE)),
-            Mutant::rule(Flaw::UsageComparesTotals, Size::usage("W|W@1", "ABC", None, STABLE)),
-            Mutant::rule(
-                Flaw::UsageOfNewestLayout,
-                Size::usage("W", "ABC, then CDE", None, MOVING),
-            ),
+            Mutant::rule(Flaw::UsageBelowQuorum, size("W", "ABC", None, STABLE)),
+            Mutant::rule(Flaw::UsageComparesTotals, size("W|W@1", "ABC", None, STABLE)),
+            Mutant::rule(Flaw::UsageOfNewestLayout, size("W", "ABC, then CDE", None, MOVING)),
         ],
     }
+}
+
+/// A usage query runs concurrently with the writes of the script.
+fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>, layouts: Layouts) -> Size {
+    Size::new(WorldConfig::Usage(layouts), script, description, unique)
 }

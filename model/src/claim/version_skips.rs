@@ -25,8 +25,10 @@ pub(super) fn claim() -> Claim {
 }
 
 fn size(states: Option<usize>) -> Size {
-    Size {
-        particulars: WorldConfig::VersionSkips,
-        ..Size::events("ab", "two keys with up to three versions each", states)
-    }
+    Size::new(
+        WorldConfig::VersionSkips,
+        "ab",
+        "two keys with up to three versions each",
+        states,
+    )
 }

@@ -7,7 +7,8 @@
 
 use trellis_spec::flaw::Flaw;
 
-use super::{Claim, Effort, Mutant, Size, WorldConfig};
+use super::{Claim, Mutant, Size, WorldConfig};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::exception::Exception;
 use crate::worlds::versions::{Guarantee, Setup};
@@ -331,10 +332,7 @@ pub(super) fn v7() -> Claim {
 }
 
 fn attempts(script: &'static str, states: usize) -> Size {
-    Size {
-        particulars: WorldConfig::Attempts,
-        ..Size::events(script, "attempt log", states)
-    }
+    Size::new(WorldConfig::Attempts, script, "attempt log", states)
 }
 
 fn bounded(rounds: u32, setup: Setup) -> Setup {
@@ -350,15 +348,8 @@ fn legacy(legacy_replicas: usize, setup: Setup) -> Setup {
 
 fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize>) -> Size {
     Size {
-        script,
-        about: "versioned",
-        replicas: 3,
-        particulars: WorldConfig::Versions(setup),
         search,
-        unique,
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
+        ..Size::new(WorldConfig::Versions(setup), script, "versioned", unique)
     }
 }
 
@@ -377,13 +368,6 @@ fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
         Search::Biased { seed: 0, walks: 25_000 },
         Some(states),
     ))
-}
-
-fn large(size: Size) -> Size {
-    Size {
-        effort: Effort::Large,
-        ..size
-    }
 }
 
 fn mutant(guarantee: Guarantee, flaw: Flaw, script: &'static str, setup: Setup, seed: u64) -> Mutant {

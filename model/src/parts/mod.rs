@@ -5,7 +5,7 @@
 
 mod erased;
 mod mutant;
-mod size;
+pub(crate) mod size;
 
 use stateright::Path;
 

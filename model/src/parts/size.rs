@@ -7,9 +7,36 @@ use super::{Effort, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::worlds::exception::Exception;
 use crate::worlds::rows::World;
-use crate::worlds::usage::Layouts;
+
+/// Marks a size as large, so that it is checked only on request.
+pub(crate) fn large(size: Size) -> Size {
+    Size {
+        effort: Effort::Large,
+        ..size
+    }
+}
 
 impl Size {
+    /// A size of any kind of world, with three replicas, which the tests search exhaustively.
+    pub(crate) fn new(
+        particulars: WorldConfig,
+        script: &'static str,
+        description: &'static str,
+        unique: impl Into<Option<usize>>,
+    ) -> Self {
+        Size {
+            script,
+            about: description,
+            replicas: 3,
+            particulars,
+            search: Search::Exhaustive,
+            unique: unique.into(),
+            took_s: None,
+            effort: Effort::Small,
+            exception: None,
+        }
+    }
+
     /// A size with three replicas, which is searched exhaustively under every ordering of the clocks.
     pub(crate) fn small(
         script: &'static str,
@@ -17,73 +44,7 @@ impl Size {
         unique: usize,
         configure: fn(&mut World),
     ) -> Self {
-        Size {
-            script,
-            about: description,
-            replicas: 3,
-            particulars: WorldConfig::Rows(configure),
-            search: Search::Exhaustive,
-            unique: Some(unique),
-            took_s: None,
-            effort: Effort::Small,
-            exception: None,
-        }
-    }
-
-    /// A size for event notifications. Each letter is a change of one row through that node. The search is exhaustive.
-    pub(crate) fn events(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Self {
-        Size {
-            particulars: WorldConfig::Events,
-            unique: unique.into(),
-            ..Size::small(script, description, 0, |_| ())
-        }
-    }
-
-    /// A size in which an encryption key is deleted during writes. Each letter is a write through that node. The search
-    /// is exhaustive.
-    pub(crate) fn keys(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Self {
-        Size {
-            particulars: WorldConfig::Keys,
-            ..Size::events(script, description, unique)
-        }
-    }
-
-    /// A size with a corrupt version, which has one replica for each letter. The search is exhaustive.
-    pub(crate) fn sole_replica(
-        script: &'static str,
-        description: &'static str,
-        unique: impl Into<Option<usize>>,
-    ) -> Self {
-        Size {
-            replicas: script.len() as _,
-            particulars: WorldConfig::SoleReplica,
-            ..Size::events(script, description, unique)
-        }
-    }
-
-    /// A size in which the restarts and other events of one node happen in any order. The search is exhaustive.
-    pub(crate) fn stale_copy(
-        script: &'static str,
-        description: &'static str,
-        unique: impl Into<Option<usize>>,
-    ) -> Self {
-        Size {
-            particulars: WorldConfig::StaleCopy,
-            ..Size::events(script, description, unique)
-        }
-    }
-
-    /// A size in which a usage query runs concurrently with the writes of the script. The search is exhaustive.
-    pub(crate) fn usage(
-        script: &'static str,
-        description: &'static str,
-        unique: impl Into<Option<usize>>,
-        layouts: Layouts,
-    ) -> Self {
-        Size {
-            particulars: WorldConfig::Usage(layouts),
-            ..Size::events(script, description, unique)
-        }
+        Size::new(WorldConfig::Rows(configure), script, description, unique)
     }
 
     /// Makes this size expect a violation of its claim because of `exception`, whose title becomes its description.
@@ -111,11 +72,7 @@ impl Size {
         unique: impl Into<Option<usize>>,
         configure: fn(&mut World),
     ) -> Self {
-        Size {
-            unique: unique.into(),
-            effort: Effort::Large,
-            ..Size::small(script, description, 0, configure)
-        }
+        large(Size::new(WorldConfig::Rows(configure), script, description, unique))
     }
 
     /// A size with five replicas, which is searched by random walks.

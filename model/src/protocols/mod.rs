@@ -39,7 +39,8 @@ pub mod quorum;
 pub mod register;
 pub mod ring;
 
-use crate::parts::{Claim, Effort, Mutant, Size, WorldConfig};
+use crate::parts::size::large;
+use crate::parts::{Claim, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
 use crate::workbench::guarantee::Guarantee;
 use crate::workbench::trial::{Reductions, Subject, Trial, Verdict};
@@ -78,23 +79,14 @@ fn keeps(
     faults: FaultProfile,
     unique: usize,
 ) -> Size {
-    Size {
-        script,
-        about: faults.description(),
-        replicas: 3,
-        particulars: WorldConfig::Bench(Trial {
-            subject,
-            harm: faults,
-            guarantee,
-            verdict: Verdict::Kept,
-            reductions: Reductions::All,
-        }),
-        search: Search::Exhaustive,
-        unique: Some(unique),
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
-    }
+    let trial = Trial {
+        subject,
+        harm: faults,
+        guarantee,
+        verdict: Verdict::Kept,
+        reductions: Reductions::All,
+    };
+    Size::new(WorldConfig::Bench(trial), script, faults.description(), unique)
 }
 
 /// The size with another number of nodes, and with a description of their arrangement for its title.
@@ -102,14 +94,6 @@ fn with_nodes((replicas, about): (u8, &'static str), size: Size) -> Size {
     Size {
         replicas,
         about,
-        ..size
-    }
-}
-
-/// Marks a size as large, so that it is checked only on request.
-fn large(size: Size) -> Size {
-    Size {
-        effort: Effort::Large,
         ..size
     }
 }

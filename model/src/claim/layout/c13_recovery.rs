@@ -3,8 +3,8 @@
 
 use trellis_spec::flaw::Flaw;
 
-use crate::claim::shards::large;
-use crate::claim::{Effort, Mutant, Size, WorldConfig};
+use crate::claim::{Mutant, Size, WorldConfig};
+use crate::parts::size::large;
 use crate::search::check::Search;
 use crate::worlds::recovery::Setup;
 
@@ -107,15 +107,8 @@ pub(super) fn mutants() -> Vec<Mutant> {
 
 fn size(script: &'static str, description: &'static str, setup: Setup, search: Search) -> Size {
     Size {
-        script,
-        about: description,
-        replicas: 3,
-        particulars: WorldConfig::Recovery(setup),
         search,
-        unique: None,
-        took_s: None,
-        effort: Effort::Small,
-        exception: None,
+        ..Size::new(WorldConfig::Recovery(setup), script, description, None)
     }
 }
 
