@@ -1,6 +1,6 @@
 //! Search strategies, and the reports that they produce.
 
-use std::hash::Hash;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use stateright::{Checker, HasDiscoveries, Model, Path, Property, UniformChooser};
 
@@ -193,6 +193,13 @@ where
         never: result.never,
         complete: result.complete,
     }
+}
+
+/// The hash by which a search identifies a value.
+pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// A SplitMix64 random number generator. A seed produces the same walks on every platform.

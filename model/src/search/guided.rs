@@ -11,12 +11,12 @@
 //!   [`Situations`] counts them across many cases of a world. If a walk passes a situation that has had less than its
 //!   share of visits, further walks start from that state. The unlikely events then need not all occur in one walk.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hash;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use stateright::{Model, Property};
 
-use super::check::{Failure, Report, Rng};
+use super::check::{Failure, Report, Rng, fingerprint};
 use super::trail::Trail;
 
 /// The number of counters. Situations whose hashes collide share one, which only makes them appear more common.
@@ -87,9 +87,7 @@ struct Walker<'a, W: Guided> {
 
 /// Identifies the situation that `summary` describes.
 pub(crate) fn situation(summary: impl Hash) -> usize {
-    let mut hasher = DefaultHasher::new();
-    summary.hash(&mut hasher);
-    (hasher.finish() % COUNTERS as u64) as usize
+    (fingerprint(&summary) % COUNTERS as u64) as usize
 }
 
 /// Runs `walks` walks from initial states and their branches, or stops at the first violation. States are not compared,

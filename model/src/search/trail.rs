@@ -4,7 +4,7 @@ use std::hash::Hash;
 
 use stateright::{Model, Path};
 
-use super::check::{Report, Search, explore};
+use super::check::{Failure, Report, Search, explore};
 use super::erased::{Erased, Step};
 
 /// The steps that lead to a violation.
@@ -18,12 +18,6 @@ pub(crate) struct Trail<A> {
 }
 
 impl<A> Trail<A> {
-    /// The trail of the random walk with this seed.
-    pub(crate) fn walked(start: usize, steps: Vec<A>, seed: u64) -> Self {
-        let seed = Some(seed);
-        Trail { start, steps, seed }
-    }
-
     /// The trail of a path through a world.
     pub(crate) fn of<M: Model<Action = A, State: PartialEq>>(world: &M, path: Path<M::State, A>) -> Self {
         let path = path.into_vec();
@@ -31,6 +25,54 @@ impl<A> Trail<A> {
             start: start_index(world, &path[0].0),
             steps: path.into_iter().filter_map(|(_, action)| action).collect(),
             seed: None,
+        }
+    }
+}
+
+/// The results of the random walks of one search so far.
+pub(crate) struct Walks<A> {
+    steps: usize,
+    depth: usize,
+    failure: Option<Failure<Trail<A>>>,
+}
+
+impl<A> Walks<A> {
+    pub(crate) fn new() -> Self {
+        Walks {
+            steps: 0,
+            depth: 0,
+            failure: None,
+        }
+    }
+
+    /// Counts a walk that took these steps.
+    pub(crate) fn count(&mut self, steps: &[A]) {
+        self.steps += steps.len();
+        self.depth = self.depth.max(steps.len());
+    }
+
+    /// Records that the walk with this seed violated `property`. `start` is the index of its initial state.
+    pub(crate) fn fail(&mut self, property: &'static str, start: usize, steps: Vec<A>, seed: u64) {
+        let counterexample = Trail {
+            start,
+            steps,
+            seed: Some(seed),
+        };
+        self.failure = Some(Failure {
+            property,
+            counterexample,
+        });
+    }
+
+    /// The report of the search, which saw `unique` states, and none in which a property in `never` held.
+    pub(crate) fn report(self, unique: usize, never: impl IntoIterator<Item = &'static str>) -> Report<Trail<A>> {
+        Report {
+            unique,
+            met: self.steps,
+            depth: self.depth,
+            failure: self.failure,
+            never: never.into_iter().collect(),
+            complete: false,
         }
     }
 }

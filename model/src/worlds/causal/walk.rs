@@ -8,12 +8,11 @@
 //! first.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::client::Call;
 use super::{Action, CausalWorld, State, WITNESS};
-use crate::search::check::{Failure, Report, Rng};
-use crate::search::trail::Trail;
+use crate::search::check::{Report, Rng, fingerprint};
+use crate::search::trail::{Trail, Walks};
 
 const BURSTS_MAX: usize = 40;
 const BURST_LENGTHS: [usize; 8] = [1, 1, 1, 2, 3, 12, 12, 12];
@@ -23,28 +22,18 @@ const ACTOR_WEIGHTS: [u64; 3] = [1, 6, 24];
 /// Runs `walks` walks, or stops at the first violation. Only the states at the end of a burst are counted.
 pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (initial, mut visited) = (world.initial_state(), HashSet::new());
-    let (mut visits, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
+    let (mut results, mut is_witnessed) = (Walks::new(), false);
     for seed in (seed..).take(walks) {
         let mut state = initial.clone();
         let path = walk(world, &mut Rng(seed), &mut state, &mut visited);
-        (visits, depth) = (visits + path.len(), depth.max(path.len()));
+        results.count(&path);
         is_witnessed |= world.is_witness(&state);
         if let Some(guarantee) = state.violated {
-            failure = Some(Failure {
-                property: guarantee.name(),
-                counterexample: Trail::walked(0, path, seed),
-            });
+            results.fail(guarantee.name(), 0, path, seed);
             break;
         }
     }
-    Report {
-        unique: visited.len(),
-        met: visits,
-        depth,
-        failure,
-        never: Vec::from_iter((!is_witnessed).then_some(WITNESS)),
-        complete: false,
-    }
+    results.report(visited.len(), (!is_witnessed).then_some(WITNESS))
 }
 
 fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut HashSet<u64>) -> Vec<Action> {
@@ -87,9 +76,7 @@ fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut Has
             }
         }
         weights[actor] = rng.pick(&ACTOR_WEIGHTS, |_| 1);
-        let mut hasher = DefaultHasher::new();
-        state.hash(&mut hasher);
-        visited.insert(hasher.finish());
+        visited.insert(fingerprint(state));
     }
     path
 }

@@ -5,13 +5,12 @@
 //! first.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use stateright::Model;
 
 use super::{Action, PROPERTY, RecoveryWorld, State};
-use crate::search::check::{Failure, Report, Rng};
-use crate::search::trail::{Trail, start_index};
+use crate::search::check::{Report, Rng, fingerprint};
+use crate::search::trail::{Trail, Walks, start_index};
 
 const STEPS_MAX: usize = 300;
 /// The weights of the clients, of the background work, and of each node's reconciliation.
@@ -20,7 +19,7 @@ const WEIGHTS: [u64; 4] = [2, 8, 32, 128];
 /// Runs `walks` walks, or stops at the first violation. Only the final states are counted.
 pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (initial, mut unreached) = (world.init_states(), world.witnesses());
-    let (mut final_states, mut visits, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
+    let (mut final_states, mut results) = (HashSet::new(), Walks::new());
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let start = &initial[rng.below(initial.len() as u64) as usize];
@@ -34,26 +33,14 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<T
             path.push(action);
             unreached.retain(|(_, is_reached)| !is_reached(world, &state));
         }
-        let mut hasher = DefaultHasher::new();
-        state.hash(&mut hasher);
-        final_states.insert(hasher.finish());
-        (visits, depth) = (visits + path.len(), depth.max(path.len()));
+        final_states.insert(fingerprint(&state));
+        results.count(&path);
         if state.violation().is_some() {
-            failure = Some(Failure {
-                property: PROPERTY,
-                counterexample: Trail::walked(start_index(world, start), path, seed),
-            });
+            results.fail(PROPERTY, start_index(world, start), path, seed);
             break;
         }
     }
-    Report {
-        unique: final_states.len(),
-        met: visits,
-        depth,
-        failure,
-        never: unreached.into_iter().map(|(name, _)| name).collect(),
-        complete: false,
-    }
+    results.report(final_states.len(), unreached.into_iter().map(|(name, _)| name))
 }
 
 /// Takes a random step; `None` if none is possible.
@@ -73,13 +60,9 @@ fn step(world: &RecoveryWorld, state: &State, weights: &[u64; 5], rng: &mut Rng)
         Action::RollBack(_) => 2,
     };
     while !actions.is_empty() {
-        let mut roll = rng.below(actions.iter().map(weight).sum());
-        let chosen = actions.iter().position(|action| {
-            let is_chosen = roll < weight(action);
-            roll = roll.saturating_sub(weight(action));
-            is_chosen
-        });
-        let action = actions.swap_remove(chosen?);
+        let indexes = Vec::from_iter(0..actions.len());
+        let chosen = rng.pick(&indexes, |index| weight(&actions[index]));
+        let action = actions.swap_remove(chosen);
         if let Some(next) = world.step(state, action) {
             return Some((action, next));
         }

@@ -10,14 +10,13 @@
 //! first.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use stateright::Model;
 
 use super::state::State;
 use super::{Action, Fate, PROPERTY, ShardWorld, WITNESSES};
-use crate::search::check::{Failure, Report, Rng};
-use crate::search::trail::Trail;
+use crate::search::check::{Report, Rng, fingerprint};
+use crate::search::trail::{Trail, Walks};
 
 const BURSTS_MAX: usize = 80;
 /// A purge that cannot succeed is retried forever, so a walk also ends when it has repeated this many states.
@@ -32,7 +31,7 @@ const STALL_ODDS: u64 = 10;
 /// Runs `walks` walks, or stops at the first violation.
 pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (mut visited, mut unreached) = (HashSet::new(), WITNESSES.to_vec());
-    let (mut visits, mut depth, mut failure) = (0, 0, None);
+    let mut results = Walks::new();
     let initial = world.initial_state();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
@@ -46,29 +45,17 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trai
             if state.violated.is_some() || is_cycling || !burst(world, rng, &mut resume_times, &mut state, &mut path) {
                 break;
             }
-            let mut hasher = DefaultHasher::new();
-            state.hash(&mut hasher);
-            walk_states.insert(hasher.finish());
+            walk_states.insert(fingerprint(&state));
             unreached.retain(|(_, is_reached)| !is_reached(world, &state));
         }
         visited.extend(walk_states);
-        (visits, depth) = (visits + path.len(), depth.max(path.len()));
+        results.count(&path);
         if state.violated.is_some() {
-            failure = Some(Failure {
-                property: PROPERTY,
-                counterexample: Trail::walked(world.init_states().len() + order, path, seed),
-            });
+            results.fail(PROPERTY, world.init_states().len() + order, path, seed);
             break;
         }
     }
-    Report {
-        unique: visited.len(),
-        met: visits,
-        depth,
-        failure,
-        never: unreached.into_iter().map(|(name, _)| name).collect(),
-        complete: false,
-    }
+    results.report(visited.len(), unreached.into_iter().map(|(name, _)| name))
 }
 
 fn pause(rng: &mut Rng) -> u64 {

@@ -12,8 +12,8 @@ use stateright::{Model, Property};
 use super::apply::successor;
 use super::state::{Action, NODES_MAX, State, Step};
 use super::{CONVERGES, ShareWorld};
-use crate::search::check::{Failure, Report, Rng};
-use crate::search::trail::Trail;
+use crate::search::check::{Report, Rng};
+use crate::search::trail::{Trail, Walks};
 
 const STEPS_MAX: u64 = 400;
 
@@ -27,7 +27,7 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
             .filter(|property| is_last || property.name != CONVERGES);
         checked.find(|property| !(property.condition)(world, state))
     };
-    let (mut final_states, mut visits, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
+    let (mut final_states, mut results) = (HashSet::new(), Walks::new());
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let (choices, length) = (weighted_actions(world, rng), rng.below(STEPS_MAX) as usize);
@@ -41,23 +41,13 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
             unreached.retain(|property| !(property.condition)(world, &state));
         }
         final_states.insert(state);
-        (visits, depth) = (visits + path.len(), depth.max(path.len()));
+        results.count(&path);
         if let Some(property) = violated(&state, true) {
-            failure = Some(Failure {
-                property: property.name,
-                counterexample: Trail::walked(0, shortened(world, property, path), seed),
-            });
+            results.fail(property.name, 0, shortened(world, property, path), seed);
             break;
         }
     }
-    Report {
-        unique: final_states.len(),
-        met: visits,
-        depth,
-        failure,
-        never: unreached.into_iter().map(|property| property.name).collect(),
-        complete: false,
-    }
+    results.report(final_states.len(), unreached.into_iter().map(|property| property.name))
 }
 
 fn weighted_actions(world: &ShareWorld, rng: &mut Rng) -> Vec<(Action, u64)> {

@@ -8,12 +8,11 @@
 //! first.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::state::State;
 use super::{Action, VersionWorld, WITNESSES};
-use crate::search::check::{Failure, Report, Rng};
-use crate::search::trail::{Trail, start_index};
+use crate::search::check::{Report, Rng, fingerprint};
+use crate::search::trail::{Trail, Walks, start_index};
 
 const BURSTS_MAX: usize = 60;
 const BURST_LENGTHS: [u64; 12] = [1, 1, 1, 2, 2, 3, 4, 5, 7, 60, 60, 60];
@@ -34,7 +33,7 @@ struct Walk<'a> {
 pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let mut visited = HashSet::new();
     let mut unreached = WITNESSES.to_vec();
-    let (mut visits, mut depth, mut failure) = (0, 0, None);
+    let mut results = Walks::new();
     for seed in (seed..).take(walks) {
         let mut rng = Rng(seed);
         let mut ranks = world.script_order();
@@ -52,25 +51,15 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<Tr
             visited: &mut visited,
         };
         walk.run();
-        (visits, depth) = (visits + walk.path.len(), depth.max(walk.path.len()));
+        results.count(&walk.path);
         unreached.retain(|(_, is_reached)| !is_reached(world, &walk.state));
         if let Some(guarantee) = walk.state.violated {
             let start = start_index(world, &world.initial_state(&ranks));
-            failure = Some(Failure {
-                property: guarantee.name(),
-                counterexample: Trail::walked(start, walk.path, seed),
-            });
+            results.fail(guarantee.name(), start, walk.path, seed);
             break;
         }
     }
-    Report {
-        unique: visited.len(),
-        met: visits,
-        depth,
-        failure,
-        never: unreached.into_iter().map(|(name, _)| name).collect(),
-        complete: false,
-    }
+    results.report(visited.len(), unreached.into_iter().map(|(name, _)| name))
 }
 
 impl Walk<'_> {
@@ -147,8 +136,6 @@ impl Walk<'_> {
     fn step(&mut self, action: Action) {
         self.world.apply(&mut self.state, action);
         self.path.push(action);
-        let mut hasher = DefaultHasher::new();
-        self.state.hash(&mut hasher);
-        self.visited.insert(hasher.finish());
+        self.visited.insert(fingerprint(&self.state));
     }
 }
