@@ -392,7 +392,7 @@ mod tests {
     use super::*;
     use crate::flaw::Sound;
     use crate::layout::{LayoutVersion, Member, initial};
-    use crate::register::{Accepted, Content, OpId};
+    use crate::register::{Accepted, Content};
 
     const SKEW_US: u64 = 10;
 
@@ -405,12 +405,7 @@ mod tests {
             hi: LayoutVersion(1),
         };
         let admitted = Knowledge::of(layout).admit::<Sound>(NodeId(1), Partition(0), view);
-        let deletion = Request::Write(Accepted {
-            ballot: Stamp::new(time, 1),
-            op: OpId::default(),
-            base: None,
-            content: Content::Tombstone,
-        });
+        let deletion = Request::Write(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone));
         serve_row::<Row, Sound>(&admitted.unwrap(), stored, 100, SKEW_US, &deletion).reply
     }
 

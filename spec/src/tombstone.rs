@@ -204,19 +204,14 @@ mod tests {
     use super::*;
     use crate::flaw::Sound;
     use crate::register::tests::Text;
-    use crate::register::{Accepted, Fetch, OpId, Reply, Request};
+    use crate::register::{Accepted, Fetch, Reply, Request};
 
     fn stamp(time: u64) -> Stamp {
         Stamp::new(time, 1)
     }
 
     fn cell(promised: u64, ballot: u64, content: Content<Text>) -> Cell<Text> {
-        let accepted = Accepted {
-            ballot: stamp(ballot),
-            op: OpId::default(),
-            base: None,
-            content,
-        };
+        let accepted = Accepted::anonymous(stamp(ballot), content);
         Cell {
             promised: stamp(promised),
             accepted: Some(accepted),

@@ -79,12 +79,7 @@ pub enum Action {
 }
 
 fn accepted_at(time: u64, content: Content<Row>) -> Accepted<Row> {
-    Accepted {
-        ballot: Stamp::new(time, 0),
-        op: OpId::default(),
-        base: None,
-        content,
-    }
+    Accepted::anonymous(Stamp::new(time, 0), content)
 }
 
 fn gate_row(state: usize, gate: Gate) -> Accepted<Row> {

@@ -12,7 +12,7 @@ use trellis_spec::flaw::Flaw;
 use trellis_spec::hold::{self, Admission, Escalation, HoldId, Holds, Retry};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
-    Accepted, Attempt, Cell, Content, Fetch, OpId, Purpose, Read, ReadOutcome, Reply, Request, Step,
+    Accepted, Attempt, Cell, Content, Fetch, Purpose, Read, ReadOutcome, Reply, Request, Step,
 };
 use trellis_spec::stamp::Stamp;
 
@@ -102,12 +102,7 @@ impl State {
     fn interfere(&mut self, writer: char, target: Option<usize>) {
         let ballot = Stamp::new(10 * (self.rounds + 1), 1);
         let request = match writer {
-            'W' => Request::Write(Accepted {
-                ballot,
-                op: OpId::default(),
-                base: None,
-                content: Content::Value(Object(0)),
-            }),
+            'W' => Request::Write(Accepted::anonymous(ballot, Content::Value(Object(0)))),
             _ => Request::Prepare {
                 ballot,
                 purpose: Purpose::Propose,

@@ -6,7 +6,7 @@
 
 use super::{Emptiness, Gate, contents_are_dead};
 use crate::flaw::{Flaw, Rules};
-use crate::register::{Accepted, Content, OpId, Request};
+use crate::register::{Accepted, Content, Request};
 use crate::row::BucketState;
 use crate::stamp::Stamp;
 
@@ -72,14 +72,7 @@ pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
 pub fn discard_request<V, R: Rules>(state: &BucketState, ballot: impl FnOnce() -> Stamp) -> Option<Request<V>> {
     let is_claimed = matches!(state, BucketState::Deleting { .. });
     let may_discard = contents_are_dead::<R>(state) || is_claimed && R::has_flaw(Flaw::DiscardsDuringDeletion);
-    may_discard.then(|| {
-        Request::Accept(Accepted {
-            ballot: ballot(),
-            op: OpId::default(),
-            base: None,
-            content: Content::Tombstone,
-        })
-    })
+    may_discard.then(|| Request::Accept(Accepted::anonymous(ballot(), Content::Tombstone)))
 }
 
 #[cfg(test)]

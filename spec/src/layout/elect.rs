@@ -318,12 +318,7 @@ mod tests {
 
     #[test]
     fn elector_rejects_an_unconditional_write() {
-        let new = Accepted {
-            ballot: Stamp::new(5, 1),
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(newest()),
-        };
+        let new = Accepted::anonymous(Stamp::new(5, 1), Content::Value(newest()));
         let served = serve_elector::<_, Sound>(&Cell::default(), &Request::Write(new));
         assert_eq!(served.changed, None);
     }

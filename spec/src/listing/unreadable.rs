@@ -6,19 +6,14 @@
 //! minority may be outdated. Neither stand-ins nor these placeholders are stored.
 
 use crate::flaw::{Flaw, Rules};
-use crate::register::{Accepted, Cell, Content, OpId};
+use crate::register::{Accepted, Cell, Content};
 use crate::stamp::Stamp;
 
 /// The ballot of stand-ins. No replica accepts it, and it prevails in a merge.
 const STAND_IN: Stamp = Stamp::new(u64::MAX, u64::MAX);
 
 fn unstored<V>(content: Content<V>) -> Accepted<V> {
-    Accepted {
-        ballot: STAND_IN,
-        op: OpId::default(),
-        base: None,
-        content,
-    }
+    Accepted::anonymous(STAND_IN, content)
 }
 
 /// The row that a page has in place of a corrupt one.

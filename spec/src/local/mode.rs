@@ -141,8 +141,8 @@ impl<V> Report<V> {
 mod tests {
     use super::*;
     use crate::flaw::Sound;
+    use crate::register::Content;
     use crate::register::tests::Text;
-    use crate::register::{Content, OpId};
 
     const BALLOT: Stamp = Stamp::new(5, 1);
 
@@ -150,12 +150,7 @@ mod tests {
     /// value after this change.
     fn accepted_after(token: Token, change: fn(&mut Report<Text>)) -> [bool; 4] {
         let mut report = Report {
-            accepted: Some(Accepted {
-                ballot: BALLOT,
-                op: OpId::default(),
-                base: None,
-                content: Content::Value(Text("a")),
-            }),
+            accepted: Some(Accepted::anonymous(BALLOT, Content::Value(Text("a")))),
             is_confirmed: true,
             staleness_ms: Some(10),
             gate: Gate::Open,

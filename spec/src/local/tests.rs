@@ -5,7 +5,7 @@ use super::*;
 use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Leaf, LeafSet};
 use crate::flaw::Sound;
-use crate::register::{Accepted, Content, OpId};
+use crate::register::{Accepted, Content};
 use crate::row::BucketId;
 use crate::shard::{Fence, KeySpan};
 
@@ -20,12 +20,7 @@ fn ballot(time: u64) -> Stamp {
 }
 
 fn value(time: u64) -> Accepted<()> {
-    Accepted {
-        ballot: ballot(time),
-        op: OpId::default(),
-        base: None,
-        content: Content::Value(()),
-    }
+    Accepted::anonymous(ballot(time), Content::Value(()))
 }
 
 fn compare(ledger: &mut Ledger, now_ms: u64) {

@@ -156,3 +156,16 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
         WriteOutcome::Unknown
     }
 }
+
+// This is not in `cell.rs`, because the proofs compile that file with operation IDs that have no default.
+impl<V> Accepted<V> {
+    /// A value that has neither the ID of an operation nor a base.
+    pub fn anonymous(ballot: Stamp, content: Content<V>) -> Self {
+        Accepted {
+            ballot,
+            op: OpId::default(),
+            base: None,
+            content,
+        }
+    }
+}

@@ -10,7 +10,7 @@ use crate::gate::{Gate, GateState};
 use crate::layout::{Knowledge, Layout, LayoutMark, Partition};
 use crate::local::Ledger;
 use crate::quorum::NodeId;
-use crate::register::{self, Accepted, Cell, Content, Fetch, OpId};
+use crate::register::{self, Accepted, Cell, Content, Fetch};
 use crate::row::{BucketId, Object, Row};
 use crate::shard::{KeySpan, ShardId};
 use crate::trace::{Load, RecordingStore};
@@ -134,12 +134,7 @@ fn request<'a>(header: Option<&'a Header>, operation: Operation<'a, Row, Object>
 }
 
 fn deletion(time: u64) -> register::Request<Row> {
-    register::Request::Write(Accepted {
-        ballot: Stamp::new(time, 1),
-        op: OpId::default(),
-        base: None,
-        content: Content::Tombstone,
-    })
+    register::Request::Write(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone))
 }
 
 /// The result of a request that carries this fence version. The replica has version 5 for `SHARD`, and version 7 for

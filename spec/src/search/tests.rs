@@ -5,7 +5,7 @@ use alloc::{format, vec};
 
 use super::*;
 use crate::flaw::Sound;
-use crate::register::{Accepted, Content, OpId};
+use crate::register::{Accepted, Content};
 use crate::stamp::Stamp;
 
 type Chunks = Vec<Chunk<u8, u64>>;
@@ -17,12 +17,7 @@ fn chunks(rows: &[(u8, u64)], bound: Option<u8>) -> Chunks {
         if key % 10 == 0 {
             chunker.cut(key);
         }
-        let accepted = Accepted {
-            ballot: Stamp::new(time, 1),
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(()),
-        };
+        let accepted = Accepted::anonymous(Stamp::new(time, 1), Content::Value(()));
         chunker.add(&[key], &accepted, (time % 2 == 1).then_some((key, time)));
     }
     chunker.finish(bound)

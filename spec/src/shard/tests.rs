@@ -9,7 +9,7 @@ use crate::flaw::Sound;
 use crate::gate::GateState;
 use crate::layout::{LayoutVersion, Pulled};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use crate::register::{Accepted, Cell, Content, OpId};
+use crate::register::{Accepted, Cell, Content};
 use crate::row::{Address, BucketId, BucketState, Row, UploadId};
 use crate::stamp::Stamp;
 use crate::usage::Usage;
@@ -174,12 +174,7 @@ fn a_node_in_both_shards_votes_separately_for_each() {
 fn only_rows_that_a_quorum_holds_without_a_higher_promise_are_copied() {
     let cell = |ballot, promised| Cell::<Row> {
         promised: Stamp::new(promised, 0),
-        accepted: Some(Accepted {
-            ballot: Stamp::new(ballot, 0),
-            op: OpId::default(),
-            base: None,
-            content: Content::Tombstone,
-        }),
+        accepted: Some(Accepted::anonymous(Stamp::new(ballot, 0), Content::Tombstone)),
     };
     let page = |rows: Vec<(u8, Cell<Row>)>| Pulled {
         rows,

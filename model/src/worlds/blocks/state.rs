@@ -337,11 +337,6 @@ pub(super) fn initial_cell(row: Row) -> Cell<Row> {
     let ballot = Stamp::new(1, 0);
     Cell {
         promised: ballot,
-        accepted: Some(Accepted {
-            ballot,
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(row),
-        }),
+        accepted: Some(Accepted::anonymous(ballot, Content::Value(row))),
     }
 }

@@ -90,12 +90,7 @@ fn upload_address() -> Address {
 fn proof_of_fenced(row: Address, until: u64) -> Dead {
     let mut inquiry =
         Inquiry::<trellis_spec::row::Row, MutantRules>::new(replica_sets(1), row, VersionId(UPLOAD.0), until);
-    let accepted = Some(Accepted {
-        ballot: Stamp::new(until + 1, 0),
-        op: OpId::default(),
-        base: None,
-        content: Content::Tombstone,
-    });
+    let accepted = Some(Accepted::anonymous(Stamp::new(until + 1, 0), Content::Tombstone));
     if let Step::Ask(read) = inquiry.start(Stamp::new(until + 2, 0))
         && let Step::Done(Finding::Dead(proof)) = inquiry.on_reply(read.round, NodeId(0), Reply::Row { accepted })
     {

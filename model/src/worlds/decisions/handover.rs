@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use trellis_spec::block::{Finding, Inquiry};
 use trellis_spec::handover::{Evidence, Fingerprint, OwnerRow, Verdict, accepts_body, verdict};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Attempt, Content, OpId, Reply, Step};
+use trellis_spec::register::{Accepted, Attempt, Content, Reply, Step};
 use trellis_spec::row::{Address, BlockName, Body, BucketId, Inline, Object, Row};
 use trellis_spec::share::{Pieces, may_release};
 use trellis_spec::stamp::Stamp;
@@ -160,12 +160,10 @@ impl Owners {
             digest: BlockName::default(),
             bytes: None,
         });
-        let accepted = Some(Accepted {
-            ballot: Stamp::new(9, 0),
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(Row::Object(Object { body, ..object(0) })),
-        });
+        let accepted = Some(Accepted::anonymous(
+            Stamp::new(9, 0),
+            Content::Value(Row::Object(Object { body, ..object(0) })),
+        ));
         let address = Address::object(BucketId::default(), 1, b"key");
         let mut inquiry = Inquiry::<Row, MutantRules>::new(replica_sets(OWNERS), address, object(1).version, 0);
         let Step::Ask(request) = inquiry.start(Stamp::ZERO) else {

@@ -14,7 +14,7 @@
 //! Every worker also removes an expired delete marker.
 
 use trellis_spec::lifecycle::{Change, KeyScan, Policy, Position, Step, created_ms};
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch};
 use trellis_spec::row::{Object, ObjectChange};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::lock::Bypass;
@@ -90,12 +90,7 @@ fn cell(version: &Version<Object>) -> Cell<Version<Object>> {
     let ballot = version.stamp.max(Stamp::new(1, 0));
     Cell {
         promised: ballot,
-        accepted: Some(Accepted {
-            ballot,
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(version.clone()),
-        }),
+        accepted: Some(Accepted::anonymous(ballot, Content::Value(version.clone()))),
     }
 }
 

@@ -13,7 +13,7 @@
 
 use trellis_spec::gate::Gate;
 use trellis_spec::local::{Connectivity, Guarantee, Policy, Report, Token};
-use trellis_spec::register::{Accepted, Content, OpId};
+use trellis_spec::register::{Accepted, Content};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, VersionId};
 
@@ -65,12 +65,7 @@ impl Site {
             (Guarantee::Session(token), "session read"),
         ][choice];
         let report = Report {
-            accepted: Some(Accepted {
-                ballot,
-                op: OpId::default(),
-                base: None,
-                content: Content::Value(object(0)),
-            }),
+            accepted: Some(Accepted::anonymous(ballot, Content::Value(object(0)))),
             is_confirmed: true,
             staleness_ms: Some(self.now_ms - self.compared_ms),
             gate: Gate::Enabled,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::{Pulled, pulled_rows};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{self, Accepted, Cell, Content, OpId};
+use trellis_spec::register::{self, Accepted, Cell, Content};
 use trellis_spec::shard::Fence;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace;
@@ -119,12 +119,7 @@ impl Replica {
 }
 
 fn cell(ballot: Stamp, value: Stored) -> Cell<Stored> {
-    let accepted = Accepted {
-        ballot,
-        op: OpId::default(),
-        base: None,
-        content: Content::Value(value),
-    };
+    let accepted = Accepted::anonymous(ballot, Content::Value(value));
     Cell {
         promised: ballot,
         accepted: Some(accepted),

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use trellis_spec::gate::GateState;
-use trellis_spec::register::{self, Accepted, Cell, Content, OpId};
+use trellis_spec::register::{self, Accepted, Cell, Content};
 use trellis_spec::replica::{CopyOutcome, Operation, Reply};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionId};
@@ -82,12 +82,10 @@ pub(crate) fn initial_rows(has_legacy_object: bool) -> KeyRows<Object> {
     let mut rows = KeyRows::default();
     if has_legacy_object {
         let promised = Stamp::new(1, 0);
-        let accepted = Some(Accepted {
-            ballot: promised,
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(Version::legacy(Object::LEGACY)),
-        });
+        let accepted = Some(Accepted::anonymous(
+            promised,
+            Content::Value(Version::legacy(Object::LEGACY)),
+        ));
         rows.versions.insert(VersionId::Null, Cell { promised, accepted });
     }
     rows

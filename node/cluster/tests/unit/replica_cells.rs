@@ -8,7 +8,7 @@ use trellis_cluster::replica::cells::Cells;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
 use trellis_spec::layout::{LayoutVersion, Partition};
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
@@ -37,12 +37,7 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
         };
         let tombstone = |time| Cell {
             promised: Stamp::new(time, 1),
-            accepted: Some(Accepted {
-                ballot: Stamp::new(time, 1),
-                op: OpId::default(),
-                base: None,
-                content: Content::Tombstone,
-            }),
+            accepted: Some(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone)),
         };
         let keys: Vec<RowKey> = (0..4_u8).map(|number| vec![b'o', number]).collect();
         for purged in 0..=keys.len() {

@@ -14,12 +14,10 @@ impl Cluster {
         let mut cluster = Cluster::new();
         let promised = Stamp::new(1, 1);
         for replica in &mut cluster.replicas {
-            let accepted = Some(Accepted {
-                ballot: promised,
-                op: OpId::default(),
-                base: None,
-                content: Content::Value(Version::legacy(object("legacy"))),
-            });
+            let accepted = Some(Accepted::anonymous(
+                promised,
+                Content::Value(Version::legacy(object("legacy"))),
+            ));
             replica.versions.insert(VersionId::Null, Cell { promised, accepted });
         }
         cluster

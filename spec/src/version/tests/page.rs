@@ -7,7 +7,7 @@ use super::{Cluster, new_version};
 use crate::flaw::Sound;
 use crate::listing::unreadable::stand_in;
 use crate::register::tests::Text;
-use crate::register::{Accepted, Content, OpId};
+use crate::register::{Accepted, Content};
 use crate::stamp::Stamp;
 use crate::version::page::{VersionsPage, list_unreadable, merge_versions};
 use crate::version::{Command, Request, Response, Snapshot, Version, VersionId, Window};
@@ -43,12 +43,7 @@ fn row(id: VersionId, time: u64, text: Option<&'static str>) -> VersionRow {
         stamp,
         ..Version::legacy(Text(text))
     });
-    Accepted {
-        ballot: stamp,
-        op: OpId::default(),
-        base: None,
-        content: version.map_or(Content::Tombstone, Content::Value),
-    }
+    Accepted::anonymous(stamp, version.map_or(Content::Tombstone, Content::Value))
 }
 
 fn corrupt() -> VersionRow {

@@ -2,7 +2,7 @@
 
 use super::{Object, new_version};
 use crate::flaw::Sound;
-use crate::register::{self, Accepted, Content, OpId, Purpose, Reply};
+use crate::register::{self, Accepted, Content, Purpose, Reply};
 use crate::stamp::Stamp;
 use crate::version::{KeyRows, Request, Response, RowId, State, Version, VersionId};
 
@@ -17,12 +17,7 @@ fn id(time: u64) -> VersionId {
 }
 
 fn tombstone(time: u64) -> Row {
-    Accepted {
-        ballot: stamp(time),
-        op: OpId::default(),
-        base: None,
-        content: Content::Tombstone,
-    }
+    Accepted::anonymous(stamp(time), Content::Tombstone)
 }
 
 fn value(id: VersionId, time: u64, state: State) -> Row {

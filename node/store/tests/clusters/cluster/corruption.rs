@@ -11,7 +11,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{Accepted, Content, Fetch, OpId, Purpose, Reply, Request};
+use trellis_spec::register::{Accepted, Content, Fetch, Purpose, Reply, Request};
 use trellis_spec::row::{Address, BucketId, Row};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{CORRUPT_VALUE, Change};
@@ -152,14 +152,7 @@ fn corrupt_metadata_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_c
         assert!(matches!(promise, Some(Reply::Promise { .. })));
         cluster.restart(0, cluster.nodes[0].durable.rows.clone());
         cluster.corrupt_metadata(0, "object");
-        let accept = |time| {
-            Request::Accept(Accepted {
-                ballot: Stamp::new(time, 1),
-                op: OpId::default(),
-                base: None,
-                content: Content::Tombstone,
-            })
-        };
+        let accept = |time| Request::Accept(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone));
         let Some(Reply::Nack { seen: promised }) = cluster.reply(0, "object", accept(ballot.time - 1)).await else {
             panic!("the promise is broken");
         };
@@ -189,14 +182,7 @@ fn corrupt_metadata_rejects_a_write_that_the_placeholder_of_a_survey_would_repla
             if restarts {
                 cluster.restart(0, cluster.nodes[0].durable.rows.clone());
             }
-            let accept = |ballot| {
-                Request::Accept(Accepted {
-                    ballot,
-                    op: OpId::default(),
-                    base: None,
-                    content: Content::Tombstone,
-                })
-            };
+            let accept = |ballot| Request::Accept(Accepted::anonymous(ballot, Content::Tombstone));
             let older = cluster.reply(0, "object", accept(Stamp::new(ballot.time - 1, 9))).await;
             assert!(matches!(older, Some(Reply::Nack { .. })), "{older:?}");
             assert_eq!(cluster.reply(0, "object", accept(ballot)).await, Some(Reply::Accept));

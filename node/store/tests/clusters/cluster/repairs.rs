@@ -17,7 +17,7 @@ use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::{Digest, Extent, Leaf, Tree};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{Accepted, Cell, Content, OpId};
+use trellis_spec::register::{Accepted, Cell, Content};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{BlockName, SpaceClass};
@@ -399,12 +399,7 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
         let epoch = replica.epoch(partition).unwrap();
         let tombstone = |time| Cell {
             promised: Stamp::new(time, 1),
-            accepted: Some(Accepted {
-                ballot: Stamp::new(time, 1),
-                op: OpId::default(),
-                base: None,
-                content: Content::Tombstone,
-            }),
+            accepted: Some(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone)),
         };
         // More rows than a replica scans for one reply.
         let keys: Vec<RowKey> = (0..9_000_u32).map(|number| number.to_be_bytes().to_vec()).collect();

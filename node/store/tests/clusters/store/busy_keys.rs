@@ -20,7 +20,7 @@ use trellis_s3api::store::listing::{Entry, Query, list_objects};
 use trellis_s3api::store::versions::{DeleteObject, list_versions};
 use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api::tags::HEADER as TAGS;
-use trellis_spec::register::{Accepted, Cell as Register, Content, Fetch, OpId};
+use trellis_spec::register::{Accepted, Cell as Register, Content, Fetch};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version;
 use trellis_storage::SpaceClass;
@@ -124,12 +124,7 @@ impl Cluster {
             let (replica, place) = (&store.coordinator.replica, store.coordinator.place(&key.placement()));
             let epoch = replica.epoch(place.partition).unwrap();
             for ballot in (1..=count).map(|number| Stamp::new(first_us, number)) {
-                let accepted = Some(Accepted {
-                    ballot,
-                    op: OpId::default(),
-                    base: None,
-                    content: Content::Tombstone,
-                });
+                let accepted = Some(Accepted::anonymous(ballot, Content::Tombstone));
                 let (row, promised) = (key.version(version::VersionId::Stamped(ballot)).key, ballot);
                 replica.cells.ready().await.unwrap();
                 let tombstone = Register { promised, accepted };

@@ -13,7 +13,7 @@ use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{Epoch, Forced, Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Content, OpId, Reply, Request};
+use trellis_spec::register::{Accepted, Content, Reply, Request};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::BlockName;
 
@@ -238,12 +238,7 @@ fn force_after_an_unfinished_election_creates_no_conflicting_layout() {
 
         // A candidate reached one elector before its proposer failed.
         let candidate = cluster.next_layout(3, &[3, 4]);
-        let proposal = Request::Accept(Accepted {
-            ballot: Stamp::new(1, 1),
-            op: OpId::default(),
-            base: None,
-            content: Content::Value(candidate.clone()),
-        });
+        let proposal = Request::Accept(Accepted::anonymous(Stamp::new(1, 1), Content::Value(candidate.clone())));
         let elector = cluster.nodes[3].coordinator.layouts();
         let (reply, _) = elector.serve_election(candidate.version, &proposal).unwrap();
         assert_eq!(reply, Reply::Accept);

@@ -56,12 +56,7 @@ impl Cluster {
         let coordinator = &self.nodes[node].coordinator;
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
         for (key, row) in rows {
-            let value = Accepted {
-                ballot: Stamp::new(1, 0),
-                op: OpId::default(),
-                base: None,
-                content: Content::Value(row),
-            };
+            let value = Accepted::anonymous(Stamp::new(1, 0), Content::Value(row));
             coordinator.replica.rows().copy(context, &key, &value).await.unwrap();
         }
     }
