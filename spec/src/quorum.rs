@@ -195,6 +195,16 @@ impl ReplicaSets {
         self.verdict_short_of(0, vote)
     }
 
+    /// Whether the replicas for which `is_counted` holds include a quorum of every set.
+    pub fn has_quorum(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
+        self.verdict(|node| if is_counted(node) { Vote::Yes } else { Vote::Open }) == Verdict::Reached
+    }
+
+    /// Whether some set has no quorum without the replicas for which `is_excluded` holds.
+    pub fn lacks_quorum_without(&self, is_excluded: impl Fn(NodeId) -> bool) -> bool {
+        self.verdict(|node| if is_excluded(node) { Vote::No } else { Vote::Open }) == Verdict::Impossible
+    }
+
     /// Like [`verdict`](Self::verdict), but each quorum is smaller by `quorum_reduction`, which is zero except in
     /// flawed rules.
     pub(crate) fn verdict_short_of(&self, quorum_reduction: usize, vote: impl Fn(NodeId) -> Vote) -> Verdict {

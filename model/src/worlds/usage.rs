@@ -14,7 +14,7 @@ use stateright::{Model, Property};
 
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::{Knowledge, LayoutVersion};
-use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::usage::{Report, Usage, estimate, voters};
 
 use super::rows::layout_knowledge;
@@ -180,14 +180,8 @@ impl Model for UsageWorld {
         match action {
             Action::Deliver(op, node) => {
                 next.received.entry(op).or_default().insert(node);
-                let vote = |node| {
-                    if next.has_received(op, node) {
-                        Vote::Yes
-                    } else {
-                        Vote::Open
-                    }
-                };
-                if self.write_quorum(last).verdict(vote) == Verdict::Reached {
+                let is_counted = |node| next.has_received(op, node);
+                if self.write_quorum(last).has_quorum(is_counted) {
                     next.acknowledged.insert(op);
                 }
             }

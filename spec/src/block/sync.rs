@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::storing::Data;
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
-use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use crate::quorum::{NodeId, ReplicaSets};
 use crate::row::{BlockName, BlockReference};
 
 /// A reference as a source reports it.
@@ -53,12 +53,9 @@ impl<R: Rules> Pulling<R> {
 
     /// Whether a quorum of the sources has replied.
     pub fn is_complete(&self) -> bool {
-        let vote = |node| match self.replies.contains_key(&node) {
-            true => Vote::Yes,
-            false => Vote::Open,
-        };
+        let is_counted = |node| self.replies.contains_key(&node);
         let accepts_one_source = R::has_flaw(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
-        self.sources.verdict(vote) == Verdict::Reached || accepts_one_source
+        self.sources.has_quorum(is_counted) || accepts_one_source
     }
 
     /// The references to store. Storing one that is no longer needed is harmless, because it will be dropped again.

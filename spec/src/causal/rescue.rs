@@ -13,7 +13,7 @@ use super::merge::Merge;
 use super::replica::{Batch, Replica};
 use super::vector::{Dot, VersionVector};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use crate::quorum::{NodeId, ReplicaSets};
 
 /// The lost values of one item, each with a source that reported it.
 pub type LostValues = BTreeMap<Dot, NodeId>;
@@ -60,11 +60,8 @@ impl Rescue {
 
     /// Whether a quorum of the sources has not received this write. A sync from that quorum would not copy it either.
     fn is_unacknowledged(&self, dot: Dot) -> bool {
-        let vote = |node| match self.vectors.get(&node) {
-            Some(vector) if !vector.contains(dot) => Vote::Yes,
-            Some(_) | None => Vote::Open,
-        };
-        self.sources.verdict(vote) == Verdict::Reached
+        let lacks_write = |node| self.vectors.get(&node).is_some_and(|vector| !vector.contains(dot));
+        self.sources.has_quorum(lacks_write)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::mode::{Mode, Report, Token};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use crate::quorum::{NodeId, ReplicaSets};
 
 /// The guarantee that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +30,9 @@ pub enum Connectivity {
 impl Connectivity {
     /// The connectivity to these replicas, of which the coordinator knows some to be unreachable.
     pub fn of<R: Rules>(sets: &ReplicaSets, is_unreachable: impl Fn(NodeId) -> bool) -> Self {
-        let vote = |member| if is_unreachable(member) { Vote::No } else { Vote::Open };
         let has_unreachable = || sets.members().into_iter().any(&is_unreachable);
-        match sets.verdict(vote) == Verdict::Impossible || (R::has_flaw(Flaw::OfflineWithQuorum) && has_unreachable()) {
+        match sets.lacks_quorum_without(&is_unreachable) || (R::has_flaw(Flaw::OfflineWithQuorum) && has_unreachable())
+        {
             true => Connectivity::Offline,
             false => Connectivity::Online,
         }

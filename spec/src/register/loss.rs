@@ -125,11 +125,8 @@ pub fn replacement<V, R: Rules>(placeholder: Option<Accepted<V>>, ballot: Stamp,
 /// Promises keep an older write from succeeding unnoticed. That is ensured if every quorum includes a stored promise, or
 /// `me`, whose corrupt row such a write would replace.
 pub fn counts_unstored<V, R: Rules>(sets: &ReplicaSets, me: NodeId, replies: &BTreeMap<NodeId, Holding<V>>) -> bool {
-    let vote = |node| match node == me || matches!(replies.get(&node), Some(Holding::Intact(_))) {
-        true => Vote::No,
-        false => Vote::Open,
-    };
-    sets.verdict(vote) == Verdict::Impossible || R::has_flaw(Flaw::UnstoredPromiseTrusted)
+    let is_excluded = |node| node == me || matches!(replies.get(&node), Some(Holding::Intact(_)));
+    sets.lacks_quorum_without(is_excluded) || R::has_flaw(Flaw::UnstoredPromiseTrusted)
 }
 
 impl<V: Value> Survey<'_, V> {

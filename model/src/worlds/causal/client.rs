@@ -8,7 +8,7 @@ use trellis_spec::causal::{
     is_rejected_by_all,
 };
 use trellis_spec::machine::Machine;
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Audience;
 
 use super::history::{Guarantee, Results, Writes};
@@ -157,11 +157,8 @@ impl Coordinator {
 impl CausalWorld {
     /// Whether the coordinator has a quorum of responses, and is waiting only for stragglers.
     pub(super) fn can_time_out(&self, coordinator: &Coordinator) -> bool {
-        let vote = |node: NodeId| match coordinator.outstanding >> node.0 & 1 {
-            0 => Vote::Yes,
-            _ => Vote::Open,
-        };
-        self.sets[coordinator.stage as usize].verdict(vote) == Verdict::Reached
+        let has_responded = |node: NodeId| coordinator.outstanding >> node.0 & 1 == 0;
+        self.sets[coordinator.stage as usize].has_quorum(has_responded)
     }
 
     pub(super) fn start(&self, state: &mut State, op: usize, stage: Stage) {

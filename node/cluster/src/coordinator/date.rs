@@ -9,7 +9,6 @@ use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::date::{Trust, deadline_extension_us};
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{Fetch, Purpose, Reply, Request, WriteMode};
 use trellis_spec::row::Address;
 use trellis_spec::stamp::{Issuer, Stamp};
@@ -167,10 +166,7 @@ impl Coordinator {
             };
             Some(highest_stamp.time)
         };
-        let is_quorum = |replies: &Replies<u64>| {
-            let vote = |node| replies.get(&node).map_or(Vote::Open, |_| Vote::Yes);
-            place.sets.verdict(vote) == Verdict::Reached
-        };
+        let is_quorum = |replies: &Replies<u64>| place.sets.has_quorum(|node| replies.contains_key(&node));
         let calls = place.sets.members().into_iter().map(|node| (node, probe()));
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let bounds = self

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
-use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Address, BlockName};
 
 use super::Coordinator;
@@ -38,7 +38,7 @@ impl Coordinator {
     async fn is_half_full(&self, partition: Partition, suspects: BTreeSet<NodeId>) -> bool {
         let place = &self.place_of(partition, Spread::Majorities);
         let is_even = place.sets.iter().any(|set| set.nodes().len() % 2 == 0);
-        if !is_even || is_quorum(&place.sets, |node| !suspects.contains(&node)) {
+        if !is_even || place.sets.has_quorum(|node| !suspects.contains(&node)) {
             return false;
         }
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
@@ -59,10 +59,6 @@ impl Coordinator {
             is_full.then_some(node)
         });
         let full: Vec<NodeId> = join_all(checks).await.into_iter().flatten().collect();
-        !is_quorum(&place.sets, |node| !full.contains(&node))
+        !place.sets.has_quorum(|node| !full.contains(&node))
     }
-}
-
-fn is_quorum(sets: &ReplicaSets, includes: impl Fn(NodeId) -> bool) -> bool {
-    sets.verdict(|node| if includes(node) { Vote::Yes } else { Vote::No }) == Verdict::Reached
 }

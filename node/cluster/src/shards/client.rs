@@ -12,7 +12,7 @@ use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::shard::{Cut, Fence, Header, Request, Response, ShardId, ShardMap};
 use trellis_spec::stamp::Stamp;
 
@@ -80,9 +80,7 @@ impl<'a> ShardClient<'a> {
     /// Whether a quorum has removed the rows that have departed from a shard.
     pub async fn is_clean(self, shard: ShardId) -> Result<bool, ClusterError> {
         let Responses { sets, by_node } = self.send_fenced(shard, Request::IsClean).await?;
-        Ok(is_quorum(&sets, |node| {
-            by_node.get(&node) == Some(&Response::IsClean(true))
-        }))
+        Ok(sets.has_quorum(|node| by_node.get(&node) == Some(&Response::IsClean(true))))
     }
 
     /// The size of a shard's rows. It is the median, because a replica may be missing rows or still have departed ones.
@@ -203,7 +201,7 @@ impl<'a> ShardClient<'a> {
             });
         }
         let (mut responses, mut failure) = (Replies::new(), ClusterError::NoQuorum);
-        while !is_quorum(&place.sets, |node| responses.contains_key(&node)) {
+        while !place.sets.has_quorum(|node| responses.contains_key(&node)) {
             let (node, reply) = calls.next().await.ok_or(failure)?;
             if let CallReply::Move(response) = reply {
                 responses.insert(node, response);
@@ -233,8 +231,4 @@ impl<'a> ShardClient<'a> {
         }
         Ok(responses)
     }
-}
-
-pub(super) fn is_quorum(sets: &ReplicaSets, is_counted: impl Fn(NodeId) -> bool) -> bool {
-    sets.verdict(|node| if is_counted(node) { Vote::Yes } else { Vote::Open }) == Verdict::Reached
 }

@@ -14,7 +14,6 @@ use trellis_spec::register::Accepted;
 use trellis_spec::row::{Address, BucketId, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardId};
 
-use super::client::is_quorum;
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
@@ -115,7 +114,7 @@ async fn read_partition(
             Some(page)
         };
         let has_quorum =
-            |pages: &Replies<Scanned<RowKey, Row>>| is_quorum(&place.sets, |node| pages.contains_key(&node));
+            |pages: &Replies<Scanned<RowKey, Row>>| place.sets.has_quorum(|node| pages.contains_key(&node));
         let is_complete = |pages: &Replies<Scanned<RowKey, Row>>| {
             let absent = coordinator.replica.unreachable(|node| members.contains(&node));
             has_quorum(pages)

@@ -8,7 +8,7 @@ use super::delegation::{Role, Subset};
 use super::read::ReadGoal;
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{NodeId, Verdict, Vote};
+use crate::quorum::NodeId;
 use crate::register::{Audience, Fetch, Value};
 use crate::stamp::Stamp;
 use crate::version::change::UpdateKind;
@@ -83,14 +83,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let Phase::Scanning(snapshots) = &self.phase else {
             return Step::Wait;
         };
-        let vote = |node| {
-            if snapshots.contains_key(&node) {
-                Vote::Yes
-            } else {
-                Vote::Open
-            }
-        };
-        if self.sets.verdict(vote) != Verdict::Reached {
+        let is_counted = |node| snapshots.contains_key(&node);
+        if !self.sets.has_quorum(is_counted) {
             return Step::Wait;
         }
         let plan = self.plan(snapshots.values().collect());

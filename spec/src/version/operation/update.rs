@@ -5,7 +5,7 @@ use core::marker::PhantomData;
 
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::{NodeId, Verdict, Vote};
+use crate::quorum::NodeId;
 use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Content, Value};
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
@@ -71,13 +71,10 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             return None;
         }
         self.evidence.holders.insert(from);
-        let vote = |node| match self.evidence.holders.contains(&node) {
-            true => Vote::No,
-            false => Vote::Open,
-        };
-        Some(match self.sets.verdict(vote) {
-            Verdict::Impossible => Step::Done(Outcome::Completed),
-            Verdict::Pending | Verdict::Reached => Step::Wait,
+        let is_holder = |node| self.evidence.holders.contains(&node);
+        Some(match self.sets.lacks_quorum_without(is_holder) {
+            true => Step::Done(Outcome::Completed),
+            false => Step::Wait,
         })
     }
 

@@ -226,14 +226,8 @@ impl ReplyTracker {
 
     /// Like [`Self::is_quorum_impossible`], if the replicas that are offline do not reply.
     pub(super) fn is_quorum_impossible_without(&self, sets: &ReplicaSets, is_offline: impl Fn(NodeId) -> bool) -> bool {
-        let vote = |node| {
-            if self.rejecting.contains(&node) || is_offline(node) {
-                Vote::No
-            } else {
-                Vote::Open
-            }
-        };
-        sets.verdict(vote) == Verdict::Impossible
+        let is_excluded = |node| self.rejecting.contains(&node) || is_offline(node);
+        sets.lacks_quorum_without(is_excluded)
     }
 }
 

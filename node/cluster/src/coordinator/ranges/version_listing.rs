@@ -11,7 +11,7 @@ use trellis_spec::gate::Gate;
 use trellis_spec::listing::abridge::Omissions;
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter};
 use trellis_spec::peer::{Call, CallReply, KeyRange};
-use trellis_spec::quorum::{ReplicaSets, Verdict, Vote};
+use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{Content, Fetch, Value};
 use trellis_spec::row::{Object, Row, RowKey, Summary, VersionedKey};
 use trellis_spec::search::Hit;
@@ -265,14 +265,8 @@ impl Coordinator {
                 let bound = bound_of(&mut page);
                 *bound = bound.take().into_iter().chain(end.clone()).min();
                 pages.insert(member, page);
-                let vote = |member| {
-                    if pages.contains_key(&member) {
-                        Vote::Yes
-                    } else {
-                        Vote::Open
-                    }
-                };
-                if place.sets.verdict(vote) == Verdict::Reached {
+                let is_counted = |member| pages.contains_key(&member);
+                if place.sets.has_quorum(is_counted) {
                     return Ok((place.sets, pages));
                 }
             }

@@ -8,7 +8,6 @@ use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{
     Accepted, Content, Fetch, OpId, Read, ReadOutcome, Reply, Request, Write, WriteMode, WriteOutcome,
 };
@@ -199,14 +198,8 @@ impl Coordinator {
             }
         };
         let have_only_older = |replies: &Replies<bool>| {
-            let vote = |node| {
-                if replies.get(&node) == Some(&true) {
-                    Vote::Yes
-                } else {
-                    Vote::Open
-                }
-            };
-            place.sets.verdict(vote) == Verdict::Reached
+            let is_counted = |node| replies.get(&node) == Some(&true);
+            place.sets.has_quorum(is_counted)
         };
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let is_enough = |replies: &Replies<bool>| replies.values().any(|older| !older) || have_only_older(replies);

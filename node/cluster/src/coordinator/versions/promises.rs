@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use trellis_spec::peer::CallReply;
-use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Reply, Request as RowRequest};
 use trellis_spec::row::Object;
 use trellis_spec::stamp::Stamp;
@@ -73,14 +73,11 @@ impl PromiseOrder {
         };
         self.delayed.push_back(event);
         let is_equal = |promise: &Promise| promise.ballots.is_some() && promise.ballots == latest.ballots;
-        let vote = |node| {
+        let is_counted = |node| {
             let mut promises = self.delayed.iter().filter_map(Promise::of);
-            match promises.any(|promise| promise.node == node && is_equal(&promise)) {
-                true => Vote::Yes,
-                false => Vote::Open,
-            }
+            promises.any(|promise| promise.node == node && is_equal(&promise))
         };
-        if sets.verdict(vote) == Verdict::Reached || self.delayed.len() >= sets.members().len() {
+        if sets.has_quorum(is_counted) || self.delayed.len() >= sets.members().len() {
             let differs = |event: &Event| Promise::of(event).is_none_or(|promise| !is_equal(&promise));
             self.delayed.make_contiguous().sort_by_key(differs);
             self.round = None;

@@ -169,11 +169,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
         let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
         loop {
-            let vote = |node| match node == me || states.contains_key(&node) {
-                true => Vote::Yes,
-                false => Vote::Open,
-            };
-            let has_quorum = sets.verdict(vote) == Verdict::Reached;
+            let is_counted = |node| node == me || states.contains_key(&node);
+            let has_quorum = sets.has_quorum(is_counted);
             // Each request has its own timeout.
             let next = match has_quorum {
                 true => coordinator.env.timeout(straggler_timeout, pending.next()).await,

@@ -42,7 +42,7 @@ use trellis_env::{Boxed, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{Announcement, GatedRow, Health, Partition, Sources};
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BucketId;
 use trellis_spec::share::{may_compare_digests, may_skip_sync};
 
@@ -323,11 +323,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// Whether so many sources failed their latest request that some replica set has no majority left.
     fn has_no_quorum(&self) -> bool {
         let absent = self.coordinator.replica.unreachable(|_| true);
-        let vote = |node| match absent.contains(&node) {
-            true => Vote::No,
-            false => Vote::Open,
-        };
-        self.sources.pulled_sets().verdict(vote) == Verdict::Impossible
+        let is_excluded = |node| absent.contains(&node);
+        self.sources.pulled_sets().lacks_quorum_without(is_excluded)
     }
 
     /// Whether new rows cannot be stored. A repair may not use the reserve of the row store, but a transition may.

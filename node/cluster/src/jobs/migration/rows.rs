@@ -202,12 +202,9 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Whether there is no quorum of pages without this node's.
     fn needs_own_page(&self) -> bool {
-        let vote = |node| match node != self.coordinator.me() && self.coordinator.is_connected(node) {
-            true => Vote::Open,
-            false => Vote::No,
-        };
+        let is_excluded = |node| node == self.coordinator.me() || !self.coordinator.is_connected(node);
         self.sources.is_only_source()
-            || (S::PURPOSE == Purpose::Repair && self.sources.pulled_sets().verdict(vote) == Verdict::Impossible)
+            || (S::PURPOSE == Purpose::Repair && self.sources.pulled_sets().lacks_quorum_without(is_excluded))
     }
 
     /// Charges the pages that have arrived to the limit on background traffic.

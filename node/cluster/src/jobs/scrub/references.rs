@@ -11,7 +11,6 @@ use trellis_spec::derived;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::{BlockName, VersionId};
 
 use crate::common::keyspace::CellsError;
@@ -56,8 +55,8 @@ pub(super) async fn restore(
             Some(_) | None => replied.push(node),
         }
     }
-    let vote = |node| if replied.contains(&node) { Vote::Yes } else { Vote::Open };
-    if place.sets.verdict(vote) == Verdict::Reached
+    let is_counted = |node| replied.contains(&node);
+    if place.sets.has_quorum(is_counted)
         && let Some(permanent) = derived::reference::<NodeRules>(block, version)
     {
         tracing::warn!(%block, "no replica has a copy of a corrupt block reference; the block is kept permanently");
