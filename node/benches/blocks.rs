@@ -16,11 +16,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use rustix::time::{ClockId, clock_gettime};
 use trellis_env::Random;
 use trellis_storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataDirectory};
 
@@ -146,15 +147,8 @@ fn timed(work: impl FnOnce()) -> String {
 
 /// The CPU time of all threads of this process.
 fn cpu_ms() -> f64 {
-    const TICK_MS: f64 = 10.0;
-    let stat = fs::read_to_string("/proc/self/stat").unwrap();
-    let after_name = stat.rsplit_once(')').unwrap().1;
-    let ticks = after_name
-        .split(' ')
-        .skip(12)
-        .take(2)
-        .map(|ticks| ticks.parse::<f64>().unwrap());
-    ticks.sum::<f64>() * TICK_MS
+    let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
+    used.as_secs_f64() * 1e3
 }
 
 fn bytes_in(dir: &Path) -> u64 {

@@ -14,8 +14,10 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
 use trellis_cluster::{Limits, Replica, ReplicaService, decode, encode};
@@ -168,9 +170,6 @@ fn median(mut samples: Vec<f64>) -> f64 {
 
 /// The CPU time of all threads of this process.
 fn cpu_us() -> f64 {
-    const TICK_US: f64 = 10_000.0;
-    let stat = fs::read_to_string("/proc/self/stat").unwrap();
-    let after_name = stat.rsplit_once(')').unwrap().1;
-    let ticks = after_name.split(' ').skip(12).take(2);
-    ticks.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() * TICK_US
+    let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
+    used.as_secs_f64() * 1e6
 }

@@ -42,11 +42,12 @@ impl Recording {
 
     /// Checks a message that is encoded with postcard. The lines omit its tag and the version of the encoding.
     pub fn postcard<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
-        let encode = |value: &T| to_hex(&postcard::to_allocvec(value).expect("all lengths are known"));
+        let encode = |value: &T| const_hex::encode(postcard::to_allocvec(value).expect("all lengths are known"));
         self.sampler.is_json = false;
         let samples = self.sampler.samples().iter().map(encode).collect();
         self.check(name, samples, |recorded| {
-            let value = postcard::from_bytes(&from_hex(recorded)).map_err(|error| error.to_string())?;
+            let bytes = const_hex::decode(recorded).expect("the value is hexadecimal");
+            let value = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
             Ok(encode(&value))
         });
     }
@@ -67,7 +68,7 @@ impl Recording {
 
     /// Checks bytes that are not encoded with `serde`.
     pub fn bytes(&mut self, name: &str, bytes: &[u8]) {
-        self.check(name, vec![to_hex(bytes)], |_| Ok(to_hex(bytes)));
+        self.check(name, vec![const_hex::encode(bytes)], |_| Ok(const_hex::encode(bytes)));
     }
 
     /// Checks the order of fields and variants, and panics if any check has failed or any line was not checked.
@@ -121,14 +122,4 @@ fn keeps_order(name: &str, members: &str, containers: &BTreeSet<Container>) -> b
             let mut positions = members.iter().enumerate();
             positions.all(|(index, member)| !recorded.contains(member) || recorded.get(index) == Some(member))
         })
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    digits.concat()
-}
-
-fn from_hex(text: &str) -> Vec<u8> {
-    let byte = |index| u8::from_str_radix(&text[index..index + 2], 16).expect("the value is hexadecimal");
-    (0..text.len()).step_by(2).map(byte).collect()
 }

@@ -59,7 +59,7 @@ impl Signer<'_> {
             mac.chain_update(text).finalize().into_bytes().to_vec()
         };
         let secret = format!("AWS4{}", self.secret).into_bytes();
-        hex(&mac(self.scope().into_iter().fold(secret, mac), text))
+        const_hex::encode(mac(self.scope().into_iter().fold(secret, mac), text))
     }
 
     /// The access key ID, followed by the scope.
@@ -111,16 +111,7 @@ pub fn timestamp(time: OffsetDateTime) -> String {
 
 /// The SHA-256 hash in hexadecimal, which is the payload hash of a signed body.
 pub fn sha256_hex(bytes: impl AsRef<[u8]>) -> String {
-    hex(&Sha256::digest(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(digit)
-        .collect()
+    const_hex::encode(Sha256::digest(bytes))
 }
 
 /// The expected signatures are the examples in the S3 API reference, "Authenticating Requests".
