@@ -9,7 +9,7 @@ use super::disk::durable_mib_per_s;
 use super::peers::{Peer, Store};
 use super::rounds::{Rounds, Workload};
 use super::system::System;
-use crate::cluster::{Cluster, Harness, Launch, Shape};
+use crate::cluster::{Cluster, Launch, Shape};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -175,14 +175,8 @@ impl Compare {
 
     fn launch(&self, directory: PathBuf, nodes: u16) -> std::io::Result<Launch> {
         std::fs::create_dir_all(&directory)?;
-        Ok(Launch {
-            binary: self.binary.clone(),
-            directory,
-            nodes,
-            shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
-            trace: None,
-            harness: Harness::default(),
-        })
+        let shape = if nodes == 1 { Shape::Dev } else { Shape::Servers };
+        Ok(Launch::new(self.binary.clone(), directory, nodes, shape))
     }
 }
 

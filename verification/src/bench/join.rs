@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::load::{AcknowledgedSeeds, Load};
 use super::system::{System, SystemError};
 use crate::clock::Clock;
-use crate::cluster::{Cluster, ClusterError, Harness, Launch, Shape};
+use crate::cluster::{Cluster, ClusterError, Launch, Shape};
 use crate::workload::operator::Operator;
 
 /// The number of nodes that initially hold all data, which is also the replication factor.
@@ -134,14 +134,12 @@ impl Join {
     }
 
     fn launch(&self, directory: &Path) -> Launch {
-        Launch {
-            binary: self.binary.clone(),
-            directory: directory.to_owned(),
-            nodes: NODE_JOINING_IDLE,
-            shape: Shape::Servers,
-            trace: None,
-            harness: Harness::default(),
-        }
+        Launch::new(
+            self.binary.clone(),
+            directory.to_owned(),
+            NODE_JOINING_IDLE,
+            Shape::Servers,
+        )
     }
 
     fn load(&self) -> Load {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::cell::{fill, is_readable};
 use super::system::System;
 use crate::clock::Clock;
-use crate::cluster::{Cluster, Harness, Launch, Shape};
+use crate::cluster::{Cluster, Launch, Shape};
 
 /// The objects are stored in this many batches, and the node is killed after each.
 const BATCHES: u64 = 5;
@@ -34,14 +34,8 @@ impl Restart {
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
-        let launch = Launch {
-            binary: self.binary.clone(),
-            directory: std::path::absolute(self.directory.as_deref().unwrap_or(temporary.path()))?,
-            nodes: 1,
-            shape: Shape::Servers,
-            trace: None,
-            harness: Harness::default(),
-        };
+        let directory = std::path::absolute(self.directory.as_deref().unwrap_or(temporary.path()))?;
+        let launch = Launch::new(self.binary.clone(), directory, 1, Shape::Servers);
         fs::create_dir_all(&launch.directory)?;
         let mut cluster = Cluster::start(&launch).await?;
         println!("| objects | PUT per s | bytes written per PUT | index bytes per object | peak MiB | start, s |");

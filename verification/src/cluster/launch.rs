@@ -83,6 +83,18 @@ pub struct Traces {
 }
 
 impl Launch {
+    /// A cluster without traces and without fault injection.
+    pub fn new(binary: PathBuf, directory: PathBuf, nodes: u16, shape: Shape) -> Self {
+        Launch {
+            binary,
+            directory,
+            nodes,
+            shape,
+            trace: None,
+            harness: Harness::default(),
+        }
+    }
+
     pub(super) fn members(&self) -> Result<Vec<Member>, ClusterError> {
         let mut members: Vec<Member> = match self.shape {
             Shape::Dev => vec![self.dev_process(free_ports(self.nodes)?)],

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use trellis_verification::cluster::{Harness, Launch, Shape};
+use trellis_verification::cluster::{Launch, Shape};
 
 pub(crate) fn trellis() -> PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
@@ -14,14 +14,7 @@ pub(crate) fn trellis() -> PathBuf {
 
 /// The description of a cluster that runs the binary, without traces or support for faults.
 pub(crate) fn launch(directory: &Path, nodes: u16, shape: Shape) -> Launch {
-    Launch {
-        binary: trellis(),
-        directory: directory.to_owned(),
-        nodes,
-        shape,
-        trace: None,
-        harness: Harness::default(),
-    }
+    Launch::new(trellis(), directory.to_owned(), nodes, shape)
 }
 
 /// A command for a node. `option` is `--config` or `--data`, and `path` is its value.

@@ -346,6 +346,13 @@ mod tests {
     use super::*;
 
     const SALT: [u8; 16] = [7; 16];
+    const HEADER: SegmentHeader = SegmentHeader {
+        segment: 3,
+        salt: SALT,
+        starts: 2,
+        first: 9,
+        previous_bytes: 0,
+    };
 
     fn sample() -> Batch {
         vec![
@@ -357,14 +364,7 @@ mod tests {
 
     #[test]
     fn encoding_matches_golden_bytes() {
-        let header = SegmentHeader {
-            segment: 3,
-            salt: SALT,
-            starts: 2,
-            first: 9,
-            previous_bytes: 0,
-        }
-        .encode();
+        let header = HEADER.encode();
         assert_eq!(&header[..20], b"trellisL\x01\0\0\0\x03\0\0\0\0\0\0\0");
         assert_eq!(header[60..], [203, 191, 137, 153]);
         let group = GroupHeader {
@@ -455,14 +455,7 @@ mod tests {
     fn every_flipped_bit_is_detected() {
         let mut out = Vec::new();
         encode_batch(&sample(), &mut out);
-        let header = SegmentHeader {
-            segment: 3,
-            salt: SALT,
-            starts: 2,
-            first: 9,
-            previous_bytes: 0,
-        }
-        .encode();
+        let header = HEADER.encode();
         for bit in 0..out.len() * 8 {
             let mut corrupt = out.clone();
             corrupt[bit / 8] ^= 1 << (bit % 8);
@@ -477,14 +470,7 @@ mod tests {
 
     #[test]
     fn newer_segment_is_distinguished_from_torn_one() {
-        let mut header = SegmentHeader {
-            segment: 3,
-            salt: SALT,
-            starts: 2,
-            first: 9,
-            previous_bytes: 0,
-        }
-        .encode();
+        let mut header = HEADER.encode();
         header[8] = 2;
         assert_eq!(SegmentHeader::decode(&header), Err(BadHeader::Newer(2)));
         assert_eq!(SegmentHeader::decode(&header[..40]), Err(BadHeader::Torn));

@@ -44,6 +44,18 @@ fn text(word: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(word.to_owned(), "value".to_owned())])
 }
 
+fn active_bucket() -> Bucket {
+    Bucket {
+        id: BUCKET,
+        name: "bucket".to_owned(),
+        created_ms: 300,
+        owner: "KEY".to_owned(),
+        grants: BTreeMap::new(),
+        shards: 1,
+        state: BucketState::Active,
+    }
+}
+
 fn block() -> Block {
     Block {
         name: BlockName::of(b"hello"),
@@ -103,13 +115,9 @@ fn rows() -> Vec<(&'static str, Row)> {
     };
     let bucket = |state| {
         Row::Bucket(Bucket {
-            id: BUCKET,
-            name: "bucket".to_owned(),
-            created_ms: 300,
-            owner: "KEY".to_owned(),
             grants: BTreeMap::from([("GUEST".to_owned(), Grant::ReadWrite)]),
-            shards: 1,
             state,
+            ..active_bucket()
         })
     };
     let part_ref = PartRef {
@@ -147,15 +155,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         bytes: None,
     };
     let extended = Extended {
-        base: Base::Bucket(Bucket {
-            id: BUCKET,
-            name: "bucket".to_owned(),
-            created_ms: 300,
-            owner: "KEY".to_owned(),
-            grants: BTreeMap::new(),
-            shards: 1,
-            state: BucketState::Active,
-        }),
+        base: Base::Bucket(active_bucket()),
         document: Some(Document { size: 5, text }),
         fields: BTreeMap::from([(300, b"field".as_slice().into())]),
     };
@@ -354,15 +354,7 @@ fn shards() -> Vec<(String, Vec<u8>)> {
         end: Some(b"z".to_vec()),
     };
     let bucket = Extended {
-        base: Base::Bucket(Bucket {
-            id: BUCKET,
-            name: "bucket".to_owned(),
-            created_ms: 300,
-            owner: "KEY".to_owned(),
-            grants: BTreeMap::new(),
-            shards: 1,
-            state: BucketState::Active,
-        }),
+        base: Base::Bucket(active_bucket()),
         document: None,
         fields: BTreeMap::from([(SHARDS_FIELD, round_trip(&shard_map()).as_slice().into())]),
     };
