@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use rustix::time::{ClockId, clock_gettime};
 use trellis_env::Random;
 use trellis_storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataDirectory};
 

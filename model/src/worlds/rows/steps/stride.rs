@@ -20,7 +20,6 @@
 //! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use stateright::Model;
@@ -281,7 +280,5 @@ fn has_same_contents(last: &Column, next: &Column) -> bool {
 
 /// The hash by which a search identifies a state.
 pub fn digest(state: &State) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    state.hash(&mut hasher);
-    hasher.finish()
+    crate::search::check::fingerprint(state)
 }

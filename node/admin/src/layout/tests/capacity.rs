@@ -53,24 +53,21 @@ fn oversized_partition_is_accepted_if_its_nodes_have_capacity() {
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }
 
+/// The bytes that each node lacks under the draft, and those that are lacking already.
+fn shortfalls(draft: &Draft, sizes: &PartitionSizes) -> (Vec<u64>, u64) {
+    let check = draft.preview(sizes).capacity_check;
+    let of_nodes = check.too_small.iter().map(|node| node.lacking_bytes);
+    (of_nodes.collect(), check.lacking_bytes_now)
+}
+
 #[test]
 fn uncounted_partitions_are_assumed_to_have_the_average_size() {
     let draft = shrinking_draft();
     let (rows, blocks) = (draft.next.row_partitions(), draft.next.block_partitions());
     let counted = rows.take(8).chain(blocks.take(8));
     let sizes = sizes_of(counted.map(|partition| (partition, 10 * GIB)));
-    let preview = draft.preview(&sizes);
     // With its rows and blocks, a partition has 20 GiB. 48 partitions fit in 1 TiB, but 64 do not.
-    let shortfalls: Vec<u64> = preview
-        .capacity_check
-        .too_small
-        .iter()
-        .map(|node| node.lacking_bytes)
-        .collect();
-    assert_eq!(
-        (shortfalls, preview.capacity_check.lacking_bytes_now),
-        (vec![256 * GIB; 3], 0)
-    );
+    assert_eq!(shortfalls(&draft, &sizes), (vec![256 * GIB; 3], 0));
     let error = check_capacity(&draft, &sizes).unwrap_err();
     for fragment in [
         "768 GiB",
@@ -103,17 +100,7 @@ fn layout_that_reduces_an_existing_shortfall_is_accepted() {
         "the capacity increases"
     );
     let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, 12 * GIB)));
-    let preview = draft.preview(&sizes);
-    let shortfalls: Vec<u64> = preview
-        .capacity_check
-        .too_small
-        .iter()
-        .map(|node| node.lacking_bytes)
-        .collect();
-    assert_eq!(
-        (shortfalls, preview.capacity_check.lacking_bytes_now),
-        (vec![128 * GIB; 4], 3 * 512 * GIB)
-    );
+    assert_eq!(shortfalls(&draft, &sizes), (vec![128 * GIB; 4], 3 * 512 * GIB));
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }
 
