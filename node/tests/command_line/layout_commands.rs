@@ -425,7 +425,8 @@ fn stage_and_disconnect(listener: &UnixListener) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let staged = r#"{"nodes": [{"change": "assign", "id": "0123abcd", "zone": "attic", "tags": [],
         "role": {"kind": "storage", "capacity_bytes": 2000000000000}}],
-        "replication_factor": null, "zone_redundancy": null, "away": null}"#;
+        "replication_factor": null, "zone_redundancy": null, "away": null,
+        "shares": {"erasure_code": null, "allow_zone_loss": false, "witnesses": {}}}"#;
     for response in ["[]", staged] {
         let (mut line, mut bytes) = (String::new(), 0);
         while reader.read_line(&mut line).unwrap() > 2 {
