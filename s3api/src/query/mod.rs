@@ -30,7 +30,6 @@ const USER_PREFIX: &str = "x-amz-meta-";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
     text: String,
-    portable_text: String,
     root: Expression,
 }
 
@@ -106,23 +105,14 @@ struct Decimal(i128);
 impl Filter {
     /// Parses a query.
     pub fn parse(text: &str) -> Result<Filter, InvalidQuery> {
-        let (root, portable_text) = parser::parse(text)?;
+        let root = parser::parse(text)?;
         let text = text.to_owned();
-        Ok(Filter {
-            text,
-            portable_text,
-            root,
-        })
+        Ok(Filter { text, root })
     }
 
     /// The query as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
-    }
-
-    /// The query with all sizes in bytes, which releases without units in queries can parse too.
-    pub fn as_portable_str(&self) -> &str {
-        &self.portable_text
     }
 
     /// Whether an object matches, for a caller that may read all its attributes.

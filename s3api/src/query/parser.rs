@@ -24,13 +24,9 @@ struct Parser<'q> {
     next: Token<'q>,
     comparisons: usize,
     depth: usize,
-    /// The query up to the byte offset `copied_bytes`, with its sizes converted to bytes.
-    portable_text: String,
-    copied_bytes: usize,
 }
 
-/// Returns the expression, and the query with all sizes in bytes.
-pub(super) fn parse(query: &str) -> Result<(Expression, String), InvalidQuery> {
+pub(super) fn parse(query: &str) -> Result<Expression, InvalidQuery> {
     if query.len() > QUERY_MAX_BYTES {
         let problem = format!(
             "the query has {} bytes, and the limit is {QUERY_MAX_BYTES}",
@@ -45,17 +41,11 @@ pub(super) fn parse(query: &str) -> Result<(Expression, String), InvalidQuery> {
         next: token_at(query, start)?,
         comparisons: 0,
         depth: 0,
-        portable_text: String::new(),
-        copied_bytes: 0,
     };
     parser.skip_keyword("WHERE")?;
     let root = parser.or_expression()?;
-    let portable_text = format!("{}{}", parser.portable_text, query.split_at(parser.copied_bytes).1);
     match parser.next.kind == Kind::End {
-        true if portable_text.len() > QUERY_MAX_BYTES => Err(parser.error(format!(
-            "with its sizes in bytes, the query exceeds the limit of {QUERY_MAX_BYTES} bytes"
-        ))),
-        true => Ok((root, portable_text)),
+        true => Ok(root),
         false if parser.is_keyword("ORDER") => Err(parser.error("ORDER BY is not supported; results are in key order")),
         false => Err(parser.expected("AND, OR or the end of the query")),
     }
@@ -173,9 +163,6 @@ impl Parser<'_> {
             (None, Err(InvalidQuantity::Size), None) => return Err(self.expected("a size such as 65536 or 1MB")),
             (None, Err(error), None) => return Err(self.error(error.to_string())),
         };
-        let unchanged = self.query.get(self.copied_bytes..start).unwrap_or_default();
-        self.portable_text.extend([unchanged, &bytes.to_string(), " "]);
-        self.copied_bytes = self.next.offset + self.next.source.len();
         Ok(Literal::Number(Decimal::from(bytes)))
     }
 

@@ -56,11 +56,9 @@ fn queries_that_match() {
 }
 
 #[test]
-fn sizes_with_units_match_and_are_converted_for_earlier_releases() {
+fn sizes_with_units_match() {
     let filter = Filter::parse("(size = 70kB AND size < 1 MiB) AND size > '0.5 KiB'AND size > 1.5").unwrap();
-    let portable = "(size = 70000  AND size < 1048576 ) AND size > 512 AND size > 1.5";
-    assert_eq!(filter.as_portable_str(), portable);
-    assert!(filter.matches(&photo()) && matches(portable, &photo()));
+    assert!(filter.matches(&photo()));
 }
 
 #[test]

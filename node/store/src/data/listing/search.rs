@@ -104,12 +104,7 @@ impl Searcher<'_> {
             max_matches,
         );
         let round = match &self.search.filter {
-            Some(filter) => {
-                self.objects
-                    .coordinator
-                    .search(&range, filter.as_portable_str())
-                    .await?
-            }
+            Some(filter) => self.objects.coordinator.search(&range, filter.as_str()).await?,
             None => None,
         };
         let Some(round) = round else {
