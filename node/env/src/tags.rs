@@ -184,25 +184,12 @@ const fn are_distinct(mut tags: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{are_distinct, event_record, layout_record, message, table};
+    use super::{are_distinct, event_record, layout_record, table};
 
     #[test]
     fn duplicate_tags_are_detected() {
         assert!(are_distinct(b"abc\0\xff"));
         assert!(!are_distinct(b"abca"));
-    }
-
-    /// A failure means that this version cannot communicate with released versions.
-    #[test]
-    fn message_tags_keep_their_released_values() {
-        assert_eq!(message::ENVELOPE, 1);
-        assert_eq!(message::CONTACTS, b'c');
-        assert_eq!(message::EVENTS, b'e');
-        assert_eq!(message::GREETING, b'g');
-        assert_eq!(message::CONDITION, b'h');
-        assert_eq!(message::GOSSIP, b'l');
-        assert_eq!(message::USAGE, b'u');
-        assert_eq!(message::WATCHES, b'w');
     }
 
     /// A failure means that existing data directories have become unreadable.

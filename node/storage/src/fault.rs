@@ -36,8 +36,7 @@ impl StorageFault {
         }
     }
 
-    /// Encodes a fault as the body of a failure reply to another node. Older versions send no body, and ignore this
-    /// one.
+    /// Encodes a fault as the body of a failure reply to another node.
     pub fn encode(fault: Option<Self>) -> Bytes {
         fault.map_or_else(Bytes::new, |fault| vec![fault as u8].into())
     }

@@ -1,7 +1,7 @@
 //! The encoding of pages that have [stand-ins](trellis_spec::listing::unreadable) for corrupt rows.
 //!
-//! Such a page is sent in the body of a rejection. Earlier releases and internal scans, which would take a stand-in for
-//! a tombstone, therefore see only that the replica abstains.
+//! Such a page is sent in the body of a rejection. Internal scans, which would take a stand-in for a tombstone, therefore
+//! see only that the replica abstains.
 
 use bytes::Bytes;
 use trellis_spec::listing::Scanned;

@@ -1,8 +1,7 @@
 //! Copies a row whose inline body is lost into a *frozen* shard, which rejects all clients while its map is rebuilt.
 //!
 //! An ordinary move settles such a row, but a frozen shard only accepts copies. The mover declares the loss by sending
-//! the row's metadata twice in a request without other rows. Earlier releases never send such a request, and reply to
-//! it that they need the body.
+//! the row's metadata twice in a request without other rows.
 
 use trellis_env::boxed;
 use trellis_spec::register::{Accepted, Copied, Fetch};

@@ -303,7 +303,7 @@ impl Policy {
                     id.and_then(|id| names.as_mut()?.remove(id)).is_some()
                         || (ids.contains(principal) && unknown.insert(principal.to_owned()))
                 }
-                // A release that cannot confirm names rejects the whole document.
+                // A store that cannot confirm names rejects the whole document.
                 None => error.has_code(&["MalformedPolicy"]) && names.take().is_some(),
             };
             if !may_retry {
