@@ -22,7 +22,7 @@ fn healthy() -> Status {
     let node = |id: &str, state: &str| {
         json!({
             "id": id, "role": "storage", "zone": id, "capacity_bytes": 1, "tags": [], "state": state, "connections_lost": 0,
-            "name": id,
+            "name": "",
         })
     };
     let disks = |id: &str| {
