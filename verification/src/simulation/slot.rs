@@ -33,7 +33,6 @@ pub(super) struct Machine {
     pub(super) blocks: MemoryBlockDisk,
     /// What the node has recorded about its peers' commit logs, by which it detects a peer that was restored from an
     /// old copy.
-    #[expect(clippy::disallowed_types, reason = "a node requires this type")]
     pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
     pub(super) secrets: SecretFiles,
 }
