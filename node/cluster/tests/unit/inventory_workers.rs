@@ -12,7 +12,7 @@ fn worker_run_reports_its_rate_estimate_and_state() {
     Simulation::run(1, |simulation| async move {
         let (env, workers) = (simulation.node("node").env(), Workers::default());
         assert_eq!(workers.of(&env, Job::Migration), None);
-        workers.progress(&env, Job::Migration.into()).begin(4);
+        workers.progress(&env, Job::Migration).begin(4);
         workers.enter(&env, Job::Migration, Partition(7));
         let started = workers.of(&env, Job::Migration).unwrap();
         assert_eq!((started.state, started.seconds_left), (WorkerState::Working, None));
@@ -32,10 +32,10 @@ fn worker_run_reports_its_rate_estimate_and_state() {
         let later = workers.of(&env, Job::Migration).unwrap();
         assert_eq!((later.seconds_left, later.partitions.len()), (Some(30), 0));
         workers
-            .progress(&env, Job::Migration.into())
+            .progress(&env, Job::Migration)
             .failed(&"too few nodes responded");
         workers
-            .progress(&env, Job::Migration.into())
+            .progress(&env, Job::Migration)
             .end(Some("too few nodes responded".to_owned()));
         simulation.sleep(Duration::from_secs(10)).await;
         let paused = workers.of(&env, Job::Migration).unwrap();
@@ -44,7 +44,7 @@ fn worker_run_reports_its_rate_estimate_and_state() {
             (WorkerState::Paused, 10, 1)
         );
         assert!(paused.last_error.is_some() && paused.seconds_left.is_none());
-        workers.progress(&env, Job::Migration.into()).begin(1);
+        workers.progress(&env, Job::Migration).begin(1);
         assert_eq!(workers.of(&env, Job::Migration).unwrap().paused, None);
     });
 }
