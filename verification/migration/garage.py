@@ -132,11 +132,13 @@ def import_keys(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
     file = workspace.path / "garage.toml"
     assert "token" in convert(old.admin_url, "wrong", status=1) and not file.exists()
     warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
-    assert len(warnings.splitlines()) == 1 and "local alias mine" in warnings, warnings
+    assert len(warnings.splitlines()) == 2 and "local alias mine" in warnings, warnings
+    assert "trellis bucket allow objects --everyone --read" in warnings, warnings
     text = file.read_text()
     convert(version_1_proxy(workspace, old.admin_url), TOKEN, INCOMPLETE)
     assert file.read_text() == text, "the two versions of the admin API give different files"
     cluster.apply_twice(file.name)
+    assert not cluster.json("bucket show objects")["is_public"]
     bucket = cluster.json("bucket show shared")
     assert (bucket["aliases"], bucket["quota"]) == (["shared-alias"], {"objects": 100, "bytes": 10**7}), bucket
 

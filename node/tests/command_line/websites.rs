@@ -36,6 +36,8 @@ fn international_domain_name_can_be_an_alias_but_not_a_bucket() {
     assert!(error.contains("Punycode"), "{error}");
 
     run(&format!("bucket alias blog {DOMAIN}"));
+    assert_eq!(visit().status, 403);
+    run("bucket allow blog --everyone --read");
     assert_eq!(visit().body, "home");
     let directory = tempfile::tempdir().unwrap();
     let exported = directory.path().join("cluster.toml");

@@ -1,6 +1,6 @@
 //! Policy conditions, each of which consists of an operator, a condition key and the values to compare with.
 
-use super::facts::{Anonymous, COPY_SOURCE, Facts, Key, Kind, Source};
+use super::facts::{COPY_SOURCE, Facts, Key, Kind, Source};
 use super::identity::caller_values;
 use super::json::Json;
 use super::pattern::{Case, Pattern, Wildcards};
@@ -159,12 +159,6 @@ impl Condition {
     pub(super) fn source_buckets(&self) -> impl Iterator<Item = &str> {
         let is_source = self.key.source() == Some(Source::Header(COPY_SOURCE));
         self.names.iter().map(String::as_str).filter(move |_| is_source)
-    }
-
-    /// Whether the condition fails for every anonymous request.
-    pub(super) fn excludes_anonymous(&self) -> bool {
-        let is_known_for_anonymous = |key: &Key| key.needs_signature() || key.source() == Some(Source::CallerKind);
-        self.keys().all(is_known_for_anonymous) && !self.holds(&Anonymous)
     }
 
     /// The condition keys that the condition depends on, including those in policy variables.

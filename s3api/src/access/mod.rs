@@ -396,12 +396,6 @@ impl Rules {
         self.parsed_policy().is_some_and(|policy| policy.needs(action, need))
     }
 
-    /// Whether the policy allows some anonymous request to read some object. The website of such a bucket serves only
-    /// what anonymous users may read through the S3 API.
-    pub(crate) fn policy_grants_anonymous_reads(&self) -> bool {
-        self.parsed_policy().is_some_and(Policy::grants_anonymous_reads)
-    }
-
     fn has_public_policy(&self) -> bool {
         matches!(self.policy, PolicyRule::Parsed { is_public: true, .. })
     }

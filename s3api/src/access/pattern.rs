@@ -97,12 +97,6 @@ impl Pattern {
         self.variables().map(|variable| &variable.key)
     }
 
-    /// Whether the pattern has a variable that is never defined for an anonymous request.
-    pub(super) fn needs_signature(&self) -> bool {
-        let mut required = self.variables().filter(|variable| variable.default.is_none());
-        required.any(|variable| variable.key.needs_signature())
-    }
-
     /// Whether `text` matches. A pattern with an undefined variable matches no text.
     pub(super) fn matches(&self, text: &str, case: Case, facts: &dyn Facts) -> bool {
         if !facts.spend(self.tokens.len() + 1) {

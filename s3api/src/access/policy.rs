@@ -48,8 +48,6 @@ struct Statement {
     resources: Selection<Pattern>,
     conditions: Vec<Condition>,
     needs: Needs,
-    /// Whether the statement allows some anonymous request to read some object.
-    grants_anonymous_reads: bool,
 }
 
 /// The data that must be fetched before a statement can be evaluated.
@@ -192,11 +190,6 @@ impl Policy {
                 && statement.covers(action)
                 && statement.principals.selects(|principal| principal.matches(caller))
         })
-    }
-
-    /// Whether the policy allows some anonymous request to read some object.
-    pub(crate) fn grants_anonymous_reads(&self) -> bool {
-        self.statements.iter().any(|statement| statement.grants_anonymous_reads)
     }
 
     /// Whether two anonymous reads of the same URL can get different decisions, for example by their address or their

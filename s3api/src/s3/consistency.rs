@@ -45,13 +45,6 @@ pub(super) fn is_mode_parameter(name: &str) -> bool {
     MODE_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
 }
 
-/// Removes the headers with which a request chooses its mode.
-pub(crate) fn remove_mode_headers(headers: &mut HeaderMap) {
-    for name in MODE_HEADERS {
-        headers.remove(name);
-    }
-}
-
 /// The bucket of a request that a site without a quorum may serve from its local replicas; `None` for other requests.
 /// Only a read of a current version that need not be linearizable qualifies.
 pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> Option<BucketName> {

@@ -12,8 +12,8 @@ use crate::access::{Ownership, PolicyRule, PublicAccessBlock, Rules};
 use crate::bucket::{AccessKey, BucketInfo};
 use crate::tags::Tags;
 
-/// Whether anonymous users or all access keys may read, list or write anything in the bucket, through S3 or its
-/// website. Individual objects can be public even if the bucket is not.
+/// Whether anonymous users or all access keys may read, list or write anything in the bucket. Individual objects
+/// can be public even if the bucket is not.
 pub fn is_public(bucket: &BucketInfo, settings: &Settings) -> bool {
     !public_through(bucket, settings).is_empty()
 }

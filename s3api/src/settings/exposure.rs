@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::website::Website;
 use super::{Setting, Settings, SettingsChange};
 use crate::access::acl::{ACL, Acl, Grantee, Permission};
 use crate::access::{PolicyRule, PublicAccessBlock};
@@ -25,28 +24,8 @@ pub enum PublicThrough {
     Policy,
     /// The ACL of the bucket.
     Acl,
-    /// The website configuration.
+    /// The website configuration. Only a node of 0.5.0 reports it, because its websites serve private objects.
     Website,
-}
-
-/// The objects that a website serves.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum WebsiteScope {
-    /// Every object in the bucket, unless the policy denies it.
-    #[default]
-    Bucket,
-    /// Only objects that anonymous users can also read through S3, because the policy grants anonymous reads.
-    Policy,
-}
-
-/// The objects that the website of a bucket serves, or would serve if it were enabled.
-pub fn website_scope(bucket: &BucketInfo, settings: &Settings) -> WebsiteScope {
-    match settings.rules(bucket).policy_grants_anonymous_reads() {
-        true => WebsiteScope::Policy,
-        false => WebsiteScope::Bucket,
-    }
 }
 
 /// The settings that make a bucket public; empty if there are none. Objects can also be public through their own ACLs.
@@ -56,27 +35,17 @@ pub fn public_through(bucket: &BucketInfo, settings: &Settings) -> Vec<PublicThr
     let by_grant = grants.any(|grant| grant.key.as_str() == EVERYONE && grant.access != Access::None);
     let by_policy = matches!(rules.policy, PolicyRule::Parsed { is_public: true, .. });
     let by_acl = honors_public_acls(bucket, settings) && rules.acl.as_ref().is_some_and(Acl::is_public);
-    // Behind a public policy the website adds nothing, but it would serve the whole bucket once that policy is deleted.
-    let by_website = serves_website(settings) && (by_policy || website_scope(bucket, settings) == WebsiteScope::Bucket);
     let is_open = !blocks_public_access(bucket, settings);
     let causes = [
         (PublicThrough::Permission, is_open && by_grant),
         (PublicThrough::Policy, is_open && by_policy),
         (PublicThrough::Acl, by_acl),
-        (PublicThrough::Website, is_open && by_website),
     ];
     let causes = causes.into_iter().filter(|(_, applies)| *applies);
     causes.map(|(cause, _)| cause).collect()
 }
 
-/// Whether the bucket has a website that serves objects, as opposed to one that redirects all requests.
-fn serves_website(settings: &Settings) -> bool {
-    let is_redirect = |document: &str| matches!(Website::read(document), Ok(Website::RedirectAll(_)));
-    let website = settings.get(Setting::Website);
-    website.is_some_and(|document| !is_redirect(document))
-}
-
-/// Whether the public access block overrides the permission for [`EVERYONE`], a public policy and the website.
+/// Whether the public access block overrides the permission for [`EVERYONE`] and a public policy.
 pub fn blocks_public_access(bucket: &BucketInfo, settings: &Settings) -> bool {
     settings.rules(bucket).block.restrict_buckets
 }

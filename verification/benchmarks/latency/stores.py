@@ -126,6 +126,7 @@ class Trellis(Store):
     def create_website(self, bucket: str) -> None:
         self.s3[0].create_bucket(Bucket=bucket)
         self.s3[0].put_bucket_website(Bucket=bucket, WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
+        self.command("bucket", "allow", bucket, "--everyone", "--read")
 
     def _start(self) -> None:
         run(self.binary, "config", "secret", self.directory / "secret")

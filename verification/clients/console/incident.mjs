@@ -70,9 +70,8 @@ export function incidentChecks(browser, page, address, run) {
       await dialog.getByLabel("Allowed origins").fill("https://example.org");
       await button("Save", dialog).click();
       await closed();
-      await button("Enable website…").click();
-      await button("Enable", dialog).click();
-      await closed();
+      await button("Enable website").click();
+      await button("Disable", card("Website hosting")).waitFor();
       await button("Add from a template…").click();
       await dialog.getByRole("combobox").selectOption("Read access for one key");
       await dialog.getByLabel("Access key").fill(owner.id);

@@ -54,6 +54,8 @@ export async function checkWebsiteUrl(page, address) {
   const body =
     "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>";
   await s3("PUT", "blog", "", { query: { website: "" }, body });
+  const Statement = { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: "arn:aws:s3:::blog/*" };
+  await s3("PUT", "blog", "", { query: { policy: "" }, body: JSON.stringify({ Statement }) });
   await go("/buckets/blog/settings");
   const link = page.getByRole("list", { name: "Website URLs" }).getByRole("link");
   const [site] = await Promise.all([page.context().waitForEvent("page"), link.click()]);

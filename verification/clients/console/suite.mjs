@@ -188,10 +188,11 @@ const checks = {
     };
     await go(`/buckets/${BUCKET}/settings`);
     await unfold("Website hosting", "Bucket policy");
-    await button("Enable website…").click();
-    await dialog.getByText("every object in this bucket").waitFor();
+    await button("Enable website").click();
+    await page.getByText("✓ Saved").waitFor();
+    const notice = page.getByRole("link", { name: "Make it public" });
+    await notice.waitFor();
     await portray(page, "website");
-    await button("Cancel", dialog).click();
     const grant = {
       Effect: "Allow",
       Principal: "*",
@@ -199,13 +200,10 @@ const checks = {
       Resource: `arn:aws:s3:::${BUCKET}/site/*`,
     };
     await policy(JSON.stringify({ Version: "2012-10-17", Statement: [grant] }));
-    await page.getByText("serves only the objects that the policy grants").waitFor();
-    await button("Enable website…").click();
-    await button("Enable", dialog).click();
-    await dialog.waitFor({ state: "detached" });
+    await notice.waitFor({ state: "detached" });
 
     await page.getByRole("link", { name: "Sharing" }).click();
-    await page.getByText("Website hosting is enabled.").waitFor();
+    await page.getByText("The bucket policy grants access to anonymous users.").waitFor();
     await button("Make private").click();
     await page.getByRole("alert").getByText("policy").waitFor();
     await portray(page, "public");

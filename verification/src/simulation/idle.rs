@@ -184,6 +184,9 @@ impl Round<'_> {
             Revocation::RemoveWebsite => {
                 let request = self.request(Method::PUT, "").with_query("website", "");
                 self.require(node, request.with_body(WEBSITE.into()), &self.owner).await;
+                let request = self.request(Method::PUT, "").with_query("policy", "");
+                let request = request.with_body(policy("Allow", &name, Some("*")).into());
+                self.require(node, request, &self.owner).await;
             }
             Revocation::DeleteKey
             | Revocation::RotateKey

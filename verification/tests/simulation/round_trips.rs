@@ -11,7 +11,7 @@ use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_link::PeerId;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::BucketName;
+use trellis_s3api::bucket::{AccessKey, BucketName, EVERYONE};
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::session::{Session, Source};
 use trellis_s3api::settings::quota::Quota;
@@ -20,7 +20,7 @@ use trellis_spec::layout::{Member, initial};
 use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
 use trellis_store::access::identity::{Attachments, Group};
 use trellis_store::assembly::{NodeBuilder, NodeParts};
-use trellis_store::{ClusterStore, SecretWrapping};
+use trellis_store::{ClusterStore, RightChange, SecretWrapping};
 use trellis_verification::s3client::{Credentials, Reply, Request};
 use trellis_verification::simulation::http;
 
@@ -208,6 +208,13 @@ impl Client {
             self.send(request.with_query(setting, "").with_body(document.into()))
                 .await;
         }
+        let site = BucketName::parse("plain").unwrap();
+        let everyone = AccessKey(EVERYONE.to_owned());
+        let grant = self
+            .store
+            .buckets
+            .change_permission(&site, &everyone, RightChange::AllowRead);
+        grant.await.unwrap();
         self.send(Request::new(Method::PUT, "quota", "")).await;
         let bucket = self.store.bucket(&BucketName::parse("quota").unwrap()).await.unwrap();
         let quota = Quota {

@@ -27,7 +27,7 @@ pub struct BucketSummary {
     /// The settings that make the bucket public. Objects can also be public through their own ACLs.
     #[cfg_attr(test, schemars(with = "crate::schemas::PublicThrough"))]
     pub public_through: Vec<PublicThrough>,
-    /// Whether the public access block overrides the permission for everyone, a public policy and the website.
+    /// Whether the public access block overrides the permission for everyone and a public policy.
     pub blocks_public_access: bool,
     /// The additional names of the bucket.
     pub aliases: Vec<String>,

@@ -46,17 +46,10 @@ pub(super) fn plan(
     };
     changed.retain(|kind, document| must_write(*kind, document) || text(document).as_deref() != stored(*kind));
 
-    let text_after_change = |kind: Kind| {
-        declared_documents
-            .get(&kind)
-            .map_or_else(|| stored(kind).map(str::to_owned), text)
-    };
-    let public_through = exposure(
-        &bucket.name,
-        [Kind::Policy, Kind::Website]
-            .map(|kind| (kind.setting(), text_after_change(kind)))
-            .into(),
-    )?;
+    let policy = declared_documents
+        .get(&Kind::Policy)
+        .map_or_else(|| stored(Kind::Policy).map(str::to_owned), text);
+    let public_through = exposure(&bucket.name, [(Kind::Policy.setting(), policy)].into())?;
     let sets_public_policy = changed.contains_key(&Kind::Policy) && public_through.contains(&PublicThrough::Policy);
     if sets_public_policy && stored_documents.rejects_public_policies {
         return Err(

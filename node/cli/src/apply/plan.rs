@@ -260,7 +260,7 @@ fn public_step(
                 documents.filter(|_| !existing.is_some_and(|existing| existing.blocks_public_access))
             {
                 let causes = &mut exposure.public_through;
-                causes.retain(|cause| ![PublicThrough::Policy, PublicThrough::Website].contains(cause));
+                causes.retain(|cause| *cause != PublicThrough::Policy);
                 causes.extend(documents);
             }
             match exposure.obstacles(&bucket.name) {

@@ -371,10 +371,10 @@ fn key_that_a_bucket_owner_created_is_not_adopted() {
 }
 
 #[test]
-fn public_bucket_gets_the_permission_even_if_it_has_a_website() {
+fn public_bucket_gets_the_permission_even_if_it_has_a_public_policy() {
     let mut current = empty_cluster();
     apply(FILE, &mut current);
-    current.buckets[0].public_through = vec![PublicThrough::Website];
+    current.buckets[0].public_through = vec![PublicThrough::Policy];
     assert_eq!(apply(FILE, &mut current).len(), 1);
     current.buckets[0].blocks_public_access = true;
     assert!(matches!(plan(&parse(FILE), &current), Err(PlanError::Rejected(_))));

@@ -22,7 +22,7 @@ use trellis_admin::{
     RightSummary,
 };
 use trellis_s3api::bucket::EVERYONE;
-use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
+use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_store::{RightChange, ShardReport};
 
 use super::names::Names;
@@ -88,7 +88,7 @@ pub(super) struct Allow {
     grantee: Grantee,
     #[command(flatten)]
     permissions: Permissions,
-    /// Remove the bucket's public access block first. Public policies, ACLs and the website then take effect again.
+    /// Remove the bucket's public access block first. Public policies and ACLs then take effect again.
     #[arg(long, conflicts_with_all = ["key", "write", "owner"])]
     unblock_public_access: bool,
     #[command(flatten)]
@@ -99,7 +99,7 @@ pub(super) struct Allow {
 ///
 /// With `--key`, the command removes the grant, and warns about access that remains, such as through a policy, a role or the
 /// ACL of an object.
-/// With `--everyone`, the command fails if a policy, an ACL or a website keeps the bucket public, and names the cause. Other
+/// With `--everyone`, the command fails if a policy or an ACL keeps the bucket public, and names the cause. Other
 /// nodes apply the change within `limits.metadata_cache_ttl_ms` (2 seconds by default).
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -115,8 +115,7 @@ pub(super) struct Deny {
     /// Revoke only the permission to write and delete.
     #[arg(long)]
     write: bool,
-    /// Also turn on the bucket's public access block, which overrides public policies, ACLs and the website, and rejects new
-    /// public policies and ACLs.
+    /// Also turn on the bucket's public access block, which overrides public policies and ACLs, and rejects new ones.
     #[arg(long, conflicts_with_all = ["key", "write"])]
     block_public_access: bool,
     #[command(flatten)]
@@ -292,7 +291,6 @@ fn details(bucket: &BucketReport) -> String {
         summary,
         settings,
         policy_keys,
-        website_scope,
         ..
     } = bucket;
     let status = bucket
@@ -303,13 +301,6 @@ fn details(bucket: &BucketReport) -> String {
         .versioning
         .object_lock
         .map(|lock| format!("Object Lock is enabled, {}", versioning::retention(lock)));
-    let website = match website_scope {
-        _ if !summary.public_through.contains(&PublicThrough::Website) => "",
-        WebsiteScope::Bucket => "serves every object in the bucket to anonymous users, unless the policy denies it",
-        WebsiteScope::Policy => {
-            "serves the objects that anonymous users can read; without the policy it would serve all"
-        }
-    };
     let in_policy: Vec<&str> = policy_keys.iter().map(|key| key_label(&key.key, &key.name)).collect();
     let named_in_policy = match in_policy.as_slice() {
         [] => String::new(),
@@ -328,7 +319,6 @@ fn details(bucket: &BucketReport) -> String {
         ("others", other_permissions(summary)),
         ("disabled", disabled_keys.join(", ")),
         ("public", public_causes(summary)),
-        ("website", website.to_owned()),
         ("objects", usage::objects(summary, bucket.counts)),
         ("size", usage::size(summary)),
         ("storage", redundancy::summary(bucket)),

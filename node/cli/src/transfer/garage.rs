@@ -117,6 +117,8 @@ struct Bucket {
     id: String,
     global_aliases: Vec<String>,
     quotas: Quotas,
+    #[serde(default)]
+    website_access: bool,
 }
 
 #[derive(Deserialize)]
@@ -232,6 +234,12 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
             ));
             continue;
         };
+        if bucket.website_access {
+            description.omit(format!(
+                "bucket {name} stays private, so its website will serve nothing; to publish all its objects, as Garage \
+                 does, run `trellis bucket allow {name} --everyone --read` on the new cluster"
+            ));
+        }
         let mut table = Table::new("[[bucket]]");
         table.set("name", name).set("owner", owner);
         let aliases: Vec<&str> = names.into_iter().filter(|alias| *alias != name).collect();
@@ -350,6 +358,19 @@ mod tests {
         let parsed = description.parsed();
         assert_eq!(parsed["bucket"][0]["name"], "zoo");
         assert_eq!(parsed["bucket"][0]["aliases"][0], "xn--mller-kva.example");
+    }
+
+    #[test]
+    fn website_is_named_but_not_published() {
+        let buckets = json!([
+            { "id": "1", "globalAliases": ["blog"], "quotas": {}, "websiteAccess": true },
+            { "id": "2", "globalAliases": ["photos"], "quotas": {}, "websiteAccess": false },
+        ]);
+        let buckets: Vec<Bucket> = serde_json::from_value(buckets).unwrap();
+        let description = convert(&[], &buckets, "admin");
+        assert!(description.parsed()["bucket"][0].get("public").is_none());
+        assert_eq!(description.omissions().len(), 1);
+        assert!(description.omissions()[0].contains("trellis bucket allow blog --everyone --read"));
     }
 
     #[test]

@@ -32,12 +32,7 @@ const ALSO_DENIED: &[(&str, &[&str])] = &[
     // In MinIO, only the bucket policy can publish objects.
     (
         "s3:PutBucketPolicy",
-        &[
-            "s3:PutBucketAcl",
-            "s3:PutObjectAcl",
-            "s3:PutObjectVersionAcl",
-            "s3:PutBucketWebsite",
-        ],
+        &["s3:PutBucketAcl", "s3:PutObjectAcl", "s3:PutObjectVersionAcl"],
     ),
 ];
 

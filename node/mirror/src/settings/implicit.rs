@@ -4,7 +4,7 @@ use hyper::Method;
 use trellis_s3api::settings::compatibility::{Dialect, TAG};
 
 use super::record::read_tags;
-use super::{CORS, OWNERSHIP, PUBLIC_ACCESS_BLOCK, TAGGING, Value, minio_policy};
+use super::{CORS, OWNERSHIP, PUBLIC_ACCESS_BLOCK, TAGGING, Value, WEBSITE, minio_policy};
 use crate::bucket::{Reading, Subresource};
 use crate::error::Result;
 use crate::job::Job;
@@ -96,6 +96,19 @@ impl Job {
                     "MinIO allows browser requests from every origin, so the mirrored buckets get such a CORS rule.",
                 );
             }
+        }
+        Ok(())
+    }
+
+    /// Names a website of Garage, which publishes its whole bucket without any setting that could be copied.
+    pub(super) async fn note_implicit_website_access(&self) -> Result<()> {
+        let is_migration = self.source_dialect() == Some(Dialect::Garage) && self.is_destination_trellis();
+        if is_migration && Value::of(&self.source_setting(WEBSITE).await?).is_some() {
+            let name = &self.destination.name;
+            self.session.note(&format!(
+                "The website of {name} serves only public objects. To publish all its objects, as Garage does, run \
+                 `trellis bucket allow {name} --everyone --read`."
+            ));
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ const NOTIFICATION: Subresource = setting!(
 );
 
 /// The settings that are copied after the objects, in this order. The policy is late, because it can deny the others.
-/// The website follows it, because a policy limits what a website serves.
+/// The website follows it, because Garage and nodes of 0.5.0 serve a whole bucket that has no policy.
 pub(crate) const COPIED: [Subresource; 9] = [
     TAGGING,
     CORS,
@@ -205,7 +205,7 @@ impl Job {
                 has_policy &= is_applied || setting.query != POLICY.query;
             }
         }
-        Ok(())
+        self.note_implicit_website_access().await
     }
 
     /// Whether a setting could expire or lock a partial copy, and so is not applied yet.
@@ -220,7 +220,7 @@ impl Job {
         waits
     }
 
-    /// Reports a website that is not applied, because it would serve objects that the source's policy withholds.
+    /// Reports a website that is not applied, because it could serve objects that the source's policy withholds.
     pub(crate) async fn postpone_website(&self) -> Result<()> {
         if Value::of(&self.source_setting(WEBSITE).await?).is_some() {
             let name = &self.destination.name;

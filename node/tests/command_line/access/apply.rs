@@ -103,12 +103,9 @@ fn apply_sets_updates_and_removes_credentials_and_documents() {
     assert_eq!(send("first-secret", "GET /site").status, 403);
 
     let private = "[[bucket]]\nname = \"site\"\nowner = \"app\"\npublic = false\npolicy = {}\n";
-    assert!(
-        node.error(&node.apply_command(private))
-            .contains("its website is enabled")
-    );
+    assert_eq!(node.converge(private), "~ bucket site: remove policy\n");
     let output = node.converge(&format!("{private}website = {{}}\n"));
-    assert_eq!(output, "~ bucket site: remove policy, remove website\n");
+    assert_eq!(output, "~ bucket site: remove website\n");
     assert_eq!(anonymous_read(), 403);
     assert_eq!(send("second-secret", "GET /site?cors").status, 200);
 }

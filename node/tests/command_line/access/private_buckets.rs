@@ -27,7 +27,6 @@ fn each_cause_of_public_access_is_named() {
     let (public, private) = ([("x-amz-acl", "public-read")], [("x-amz-acl", "private")]);
     for (target, document, cause) in [
         ("/photos?policy", policy.as_str(), "its policy"),
-        ("/photos?website", WEBSITE, "its website"),
         ("/photos?acl", "", "its ACL"),
         ("/photos/cat.jpg?acl", "", "\"cat.jpg\", has a public ACL"),
     ] {
@@ -54,13 +53,9 @@ fn public_access_block_overrides_all_causes() {
     let node = Node::start();
     node.as_owner("PUT /photos/cat.jpg", &[("x-amz-acl", "public-read")], "cat");
     node.as_owner("PUT /photos?website", &[], WEBSITE);
-    assert!(node.run("bucket show photos").contains("serves every object"));
+    assert_eq!(node.json("bucket show photos")["public_through"], json!([]));
     node.as_owner("PUT /photos?policy", &[], &public_policy());
-    assert_eq!(node.json("bucket show photos")["website_scope"], "policy");
-    assert_eq!(
-        node.json("bucket show photos")["public_through"],
-        json!(["policy", "website"])
-    );
+    assert_eq!(node.json("bucket show photos")["public_through"], json!(["policy"]));
 
     node.run("bucket deny photos --everyone --block-public-access");
     assert_eq!(anonymous_get(&node), 403);

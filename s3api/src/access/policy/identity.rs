@@ -414,7 +414,6 @@ impl<'j> Elements<'j> {
             resources,
             conditions,
             needs: Needs::default(),
-            grants_anonymous_reads: false,
         };
         statement.needs = Needs::for_keys(statement.keys());
         statement

@@ -191,13 +191,6 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
         ));
     }
     let needs = Needs::for_keys(keys.into_iter());
-    let is_open_to_anonymous =
-        |pattern: &Pattern| !pattern.needs_signature() && can_match(pattern, ResourceKind::Object, bucket);
-    let grants_anonymous_reads = effect == Effect::Allow
-        && principals.items.contains(&Principal::AllUsers)
-        && actions.contains(&"GetObject")
-        && (resources.negated || resources.items.iter().any(is_open_to_anonymous))
-        && !conditions.iter().any(Condition::excludes_anonymous);
     Ok(Statement {
         label: label.to_owned(),
         effect,
@@ -206,7 +199,6 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
         resources,
         conditions,
         needs,
-        grants_anonymous_reads,
     })
 }
 

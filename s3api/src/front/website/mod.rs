@@ -1,9 +1,8 @@
 //! Static website hosting, on a dedicated port.
 //!
 //! The host name selects the bucket. It is `BUCKET.localhost`, `BUCKET.` followed by the configured domain, or exactly
-//! the name of a bucket. A website configuration publishes the bucket's objects: they are read on behalf of the bucket
-//! owner, and no signature is required. If the bucket's policy grants anonymous reads, the website serves only the
-//! objects that anonymous users may read through the S3 API. A `Deny` and the public-access block always apply.
+//! the name of a bucket. A website configuration grants nothing: each page is read with an anonymous S3 request. Unlike the
+//! S3 API, a website reports that a key is missing if anonymous users could read an object with that key.
 //!
 //! `settings/website.rs` parses the configuration, `route` maps a path to an object or a redirect, and this file reads
 //! the objects and builds the responses.
@@ -35,7 +34,7 @@ use super::serve::{serve, serve_connection};
 use super::{S3Server, cors, host};
 use crate::auth::Payload;
 use crate::auth::source::UnreadBody;
-use crate::bucket::{Access, AccessKey, Action, BucketId, BucketInfo, BucketName, Caller, EVERYONE, Grant};
+use crate::bucket::{BucketId, BucketInfo, BucketName, Caller};
 use crate::error::StoreError;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
@@ -44,11 +43,9 @@ use crate::http::raw_body::RawBody;
 use crate::http::response::S3Response;
 use crate::http::uri::{self, Query, Target};
 use crate::object::ObjectKey;
-use crate::reads::{Guarantee, SESSION};
-use crate::routing::headers::LOCK;
+use crate::reads::SESSION;
 use crate::routing::operation::Operation;
 use crate::s3::caching::Route;
-use crate::s3::consistency::{self, ReadWithMode};
 use crate::s3::context::{FORWARDED_SCHEME, RequestContext};
 use crate::s3::ops;
 use crate::s3::request::S3Request;
@@ -56,7 +53,6 @@ use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
 use crate::settings::website::{Pages, Website};
 use crate::settings::{Setting, Settings};
-use crate::store::HeadObject;
 use address::{Origin, PageUrl};
 use page::Failure;
 use route::{Redirects, Step};
@@ -289,21 +285,10 @@ impl WebsiteServer {
     }
 
     async fn is_readable(&self, fetch: &Fetch<'_>, key: String) -> Result<bool, S3Error> {
-        let Ok(key) = ObjectKey::parse(key) else {
-            return Ok(false);
-        };
-        match self.authorize(fetch, &key).await {
-            Err(error) if error.code == Code::AccessDenied => return Ok(false),
-            authorized => authorized?,
-        }
-        let store = &self.server.store;
-        let mode = ReadWithMode::from_request(&HeaderMap::new(), &*store.settings(fetch.bucket).await?, false)?;
-        let guarantee = mode.map_or(Guarantee::Linearizable, |mode| mode.guarantee);
-        let head = HeadObject::current(fetch.bucket, &key).with_guarantee(Some(guarantee));
-        match store.head_object(head).await.result {
+        match self.read(fetch, key, HeaderMap::new()).await {
             Ok(_) => Ok(true),
-            Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
+            Err(error) if error.code.status().is_client_error() => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -338,55 +323,31 @@ impl WebsiteServer {
         }
     }
 
-    /// Authorises a visitor as an anonymous user. Unless the policy grants anonymous reads, the website itself grants
-    /// them for the whole bucket.
-    async fn authorize(&self, fetch: &Fetch<'_>, key: &ObjectKey) -> Result<(), S3Error> {
-        let (_, mut request) = self.object_request(fetch, key, fetch.parts.headers.clone(), Caller::Anonymous)?;
-        // Visitors do not choose a read mode.
-        consistency::remove_mode_headers(&mut request.headers);
-        let mut authorizer = request.authorizer(&self.server).await?;
-        if !authorizer.rules().policy_grants_anonymous_reads() {
-            authorizer.bucket.grants.push(Grant {
-                key: AccessKey(EVERYONE.to_owned()),
-                access: Access::Read,
-            });
-        }
-        authorizer
-            .require(&self.server, "GetObject", Action::Read, Some(key))
-            .await
-    }
-
-    /// Authorises the visitor, and then reads the object on behalf of the bucket owner.
+    /// Reads an object as an anonymous user.
     async fn read(&self, fetch: &Fetch<'_>, key: String, mut headers: HeaderMap) -> Result<S3Response, S3Error> {
         let key = ObjectKey::parse(key).map_err(|_| Code::KeyTooLongError)?;
-        self.authorize(fetch, &key).await?;
-        // Forward these headers. A `Deny` with conditions on them is aimed at visitors, but also applies to this read
-        // on behalf of the owner.
+        // The conditions of a policy can depend on these headers.
         for name in [REFERER, USER_AGENT] {
-            headers.extend(fetch.parts.headers.get(&name).map(|value| (name, value.clone())));
+            let values = fetch.parts.headers.get_all(&name).into_iter();
+            headers.extend(values.map(|value| (name.clone(), value.clone())));
         }
-        let (operation, mut request) =
-            self.object_request(fetch, &key, headers, Caller::Key(fetch.bucket.owner.clone()))?;
+        let (operation, mut request) = self.object_request(fetch, &key, headers)?;
         let is_requested = uri::decode(fetch.parts.uri.path())?.strip_prefix('/') == Some(key.as_str());
         request.context.route = match is_requested {
             true => Route::Website,
             false => Route::WebsiteSubstitute,
         };
         let mut response = ops::run(&self.server, operation, request).await?;
-        // The owner may read the lock of an object, but a visitor may not.
-        for name in LOCK.iter().chain([&SESSION]) {
-            response.headers.remove(*name);
-        }
+        response.headers.remove(SESSION);
         Ok(response)
     }
 
-    /// Builds the GetObject or HeadObject request that `caller` would send.
+    /// Builds an anonymous GetObject or HeadObject request.
     fn object_request(
         &self,
         fetch: &Fetch<'_>,
         key: &ObjectKey,
         headers: HeaderMap,
-        caller: Caller,
     ) -> Result<(&'static Operation, S3Request), S3Error> {
         let (target, query) = (Target::Object(fetch.bucket.name.clone(), key.clone()), Query::default());
         let method = if fetch.is_probe {
@@ -401,7 +362,7 @@ impl WebsiteServer {
             target,
             query,
             headers,
-            caller,
+            caller: Caller::Anonymous,
             credential: None,
             identity: None,
             body: UnreadBody {

@@ -10,6 +10,7 @@ use crate::http::clock;
 use crate::http::error::{Code, DELETE_MARKER, S3Error};
 use crate::object::ObjectKey;
 use crate::object::version::VERSION_ID;
+use crate::s3::caching::Route;
 use crate::s3::ops::compatibility;
 use crate::s3::server::ServerState;
 
@@ -53,10 +54,12 @@ impl Authorizer<'_> {
         S3Error::with(Code::InvalidBucketState, message).field("Key", key.as_str())
     }
 
-    /// In compatibility mode, as on MinIO, a caller that may read a key also learns that it is missing.
+    /// On a website, and in compatibility mode as on MinIO, a caller that may read a key also learns that it is missing.
     fn reveals_absence(&self, key: &ObjectKey) -> bool {
         let permission = self.permission("GetObject", Action::Read, Some(key));
-        self.settings.dialect().is_some() && self.evaluate(permission, Subject::None, None) == Verdict::Allowed
+        let is_website = self.request.context.route != Route::Api;
+        (is_website || self.settings.dialect().is_some())
+            && self.evaluate(permission, Subject::None, None) == Verdict::Allowed
     }
 
     /// Converts a store error about the tags or the lock of an object. As on AWS, these operations are not allowed on a

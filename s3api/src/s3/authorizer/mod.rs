@@ -333,11 +333,7 @@ impl<'c> Authorizer<'c> {
             version: permission.version,
             ..self.address(key)
         };
-        // A read is authorised here only for websites. The lookup must use the same read mode as the read itself.
-        let is_read = matches!(self.request.context.operation.name, "GetObject" | "HeadObject");
-        let mode = is_read.then(|| self.read_with_mode(false)).transpose()?.flatten();
-        let head = HeadObject::new(address).with_guarantee(ReadWithMode::guarantee_of(mode.as_ref()));
-        match server.store.head_object(head).await.result {
+        match server.store.head_object(HeadObject::new(address)).await.result {
             Ok(info) => Ok(evaluate(object_subject(&info), Some(&info))),
             Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => {
                 match evaluate(Subject::None, None) {

@@ -5,13 +5,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
-use trellis_s3api::bucket::BucketName;
+use trellis_s3api::bucket::{Access, AccessKey, BucketName, EVERYONE};
 use trellis_s3api::port::Port;
 use trellis_s3api::settings::access::is_public;
 use trellis_s3api::store::ObjectStore as _;
 
 use crate::common::{GUEST, KEY, Request, Response, Server};
 use crate::permissions::condition_keys::set_policy;
+use crate::permissions::grant;
 
 pub(crate) const INDEX: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>";
 const ERROR: &str = "<ErrorDocument><Key>oops.html</Key></ErrorDocument>";
@@ -27,9 +28,16 @@ fn document(content: &str) -> String {
 }
 
 impl Site {
-    /// A website in the bucket `bucket`.
+    /// A website in the bucket `bucket`, which everyone may read.
     async fn start(content: &str) -> Site {
         Site::on(Server::start().await, content).await
+    }
+
+    /// A website in a bucket without any public access.
+    async fn private(content: &str) -> Site {
+        let site = Site::listen(Server::start().await, content).await;
+        site.put("index.html", "home", &[]).await;
+        site
     }
 
     pub(crate) async fn on(server: Server, content: &str) -> Site {
@@ -39,6 +47,11 @@ impl Site {
     }
 
     pub(crate) async fn without_pages(server: Server, content: &str) -> Site {
+        grant(&server, EVERYONE, Access::Read);
+        Site::listen(server, content).await
+    }
+
+    async fn listen(server: Server, content: &str) -> Site {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let websites = server.api.websites(Some("web.example".to_owned()));
@@ -123,6 +136,9 @@ async fn host_header_selects_the_bucket() {
         .put("/www.example.org/index.html", "whole name")
         .await
         .expect(200, "");
+    let name = BucketName::parse("www.example.org").unwrap();
+    let everyone = AccessKey(EVERYONE.to_owned());
+    site.server.store.grant(&name, &everyone, Access::Read).unwrap();
     assert_eq!(site.send("GET", "www.example.org", "/", &[]).await.text(), "whole name");
 }
 
@@ -291,9 +307,6 @@ async fn public_access_block_disables_the_website() {
     let put = site.server.delete("/bucket?publicAccessBlock").await;
     put.expect(204, "");
     assert_eq!(site.visit("/").await, outcome(200, "home"));
-    site.set("<RedirectAllRequestsTo><HostName>new.example</HostName></RedirectAllRequestsTo>")
-        .await;
-    assert!(!counts_as_public().await, "a redirect exposes no objects");
 }
 
 #[tokio::test]
@@ -325,8 +338,8 @@ async fn website_applies_the_cors_rules_of_the_bucket() {
 }
 
 #[tokio::test]
-async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
-    let site = Site::start(INDEX).await;
+async fn website_serves_only_what_a_policy_grants_to_anonymous_users() {
+    let site = Site::private(INDEX).await;
     site.put("docs/index.html", "docs", &[]).await;
     let from = |network: &str| json!({"IpAddress": {"aws:SourceIp": network}});
     let guest_only = json!({"StringEquals": {"aws:userid": GUEST}});
@@ -348,18 +361,18 @@ async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
             "s3:GetObject",
             "bucket/docs/*",
             json!({}),
-            all_served,
+            all_denied,
         ),
-        (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all_served),
-        (json!("*"), "s3:*", "bucket", json!({}), all_served),
+        (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all_denied),
+        (json!("*"), "s3:*", "bucket", json!({}), all_denied),
         (
             json!("*"),
             "s3:GetObject",
             "bucket/${aws:username}/*",
             json!({}),
-            all_served,
+            all_denied,
         ),
-        (json!("*"), "s3:GetObject", "bucket/docs/*", guest_only, all_served),
+        (json!("*"), "s3:GetObject", "bucket/docs/*", guest_only, all_denied),
     ] {
         let statement = json!({"Effect": "Allow", "Principal": principal, "Action": action,
             "Resource": format!("arn:aws:s3:::{resource}"), "Condition": condition});
@@ -368,6 +381,29 @@ async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
             assert_eq!(site.get(path).await.status, status, "{path} under {statement}");
         }
     }
+    site.server.delete("/bucket?policy").await.expect(204, "");
+    for path in ["/", "/docs", "/docs/", "/docs/none"] {
+        assert_eq!(site.get(path).await.status, 403, "{path} without a policy");
+    }
+}
+
+#[tokio::test]
+async fn website_of_a_private_bucket_serves_only_objects_with_a_public_acl() {
+    let site = Site::private(&format!("{INDEX}{ERROR}")).await;
+    site.server.delete("/bucket?publicAccessBlock").await.expect(204, "");
+    let public = [("x-amz-acl", "public-read")];
+    site.put("docs/index.html", "docs", &public).await;
+    site.put("oops.html", "secret", &[]).await;
+    site.put("moved", "", &[("x-amz-website-redirect-location", "/secret")])
+        .await;
+    assert_eq!(site.visit("/docs").await, outcome(302, "/docs/"));
+    assert_eq!(site.visit("/docs/").await, outcome(200, "docs"));
+    for path in ["/", "/oops.html", "/moved", "/none"] {
+        let (status, text) = site.visit(path).await;
+        assert!(status == 403 && !text.contains("secret"), "{path}: {status} {text}");
+    }
+    site.put("oops.html", "oops", &public).await;
+    assert_eq!(site.visit("/").await, outcome(403, "oops"));
 }
 
 #[tokio::test]

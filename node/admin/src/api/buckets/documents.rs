@@ -111,7 +111,7 @@ pub(crate) async fn confirm_lifecycle(
     show(context, bucket).await
 }
 
-/// Changes all documents atomically, so that a website is never served without the policy that restricts it.
+/// Changes all documents atomically.
 #[boxed]
 pub(crate) async fn set(
     context: &AdminContext,

@@ -25,7 +25,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_s3api::settings::access::{keys_in_policy, policy_warnings, unmatchable_denials};
 use trellis_s3api::settings::consistency::ContentAddressing;
-use trellis_s3api::settings::exposure::{WebsiteScope, blocks_public_access, public_through, website_scope};
+use trellis_s3api::settings::exposure::{blocks_public_access, public_through};
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings};
 use trellis_s3api::store::{ObjectStore, Origin};
@@ -128,8 +128,6 @@ pub struct BucketReport {
     pub settings: Vec<String>,
     /// The access keys that the bucket policy names.
     pub policy_keys: Vec<NamedKey>,
-    /// The objects that the website serves, or would serve if it were enabled.
-    pub website_scope: WebsiteScope,
     #[serde(flatten)]
     pub versioning: BucketVersioning,
     /// Whether the bucket has several shards, or a move between shards is in progress.
@@ -199,7 +197,6 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
     Ok(BucketReport {
         settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
-        website_scope: website_scope(bucket, &settings),
         summary,
         versioning,
         is_sharded,

@@ -23,7 +23,7 @@ import { LockWarning } from "./versioning.js";
  *   usage?: Usage, counts: import("../counts.js").Counts | null, quota?: any, public_through?: Exposure[], blocks_public_access: boolean,
  *   redundancy?: "copies" | "coded",
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
- * @typedef {BucketSummary & { id: string, website_scope: "bucket" | "policy", website_url: string | null, policy_warnings: string[],
+ * @typedef {BucketSummary & { id: string, website_url: string | null, policy_warnings: string[],
  *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], erasure_code?: string | null,
  *   is_sharded?: boolean,
  *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
@@ -32,7 +32,7 @@ import { LockWarning } from "./versioning.js";
 /** The settings that make a bucket public. @param {BucketSummary} bucket @returns {Exposure[]} */
 export const exposures = (bucket) => bucket.public_through ?? (bucket.is_public ? ["permission"] : []);
 
-/** One bucket. `website_scope` is what its website publishes, or would publish if it were enabled.
+/** One bucket.
  * @param {string} name
  * @returns {Promise<BucketDetails>}
  */

@@ -3,20 +3,8 @@
 import { serialize } from "../ruleset.js";
 import { inXml, isHere, parse, read } from "../s3.js";
 import { some } from "../text.js";
-import {
-  Checkbox,
-  FormDialog,
-  html,
-  Name,
-  Problem,
-  SaveButton,
-  SettingCard,
-  useAction,
-  useDialog,
-  useLoad,
-} from "../ui.js";
+import { Checkbox, FormDialog, html, Problem, SaveButton, SettingCard, useAction, useDialog } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
-import { loadBucket } from "./buckets.js";
 
 /** The URLs of a website. A bucket name or alias that is a domain name is also a host name of the website.
  * @param {{ bucket: import("./buckets.js").BucketDetails }} props
@@ -45,26 +33,15 @@ function WebsiteUrls({ bucket }) {
   `;
 }
 
-/** A confirmation must not rely on the state that the page loaded earlier. @param {{ name: string }} props */
-function CurrentWebsiteScope({ name }) {
-  const { value, error } = useLoad(() => loadBucket(name), [name]);
-  return value ? html`<${WebsiteScope} bucket=${value} />` : html`<${Problem} error=${error} />`;
-}
-
-/** What the website of a bucket publishes. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
-function WebsiteScope({ bucket }) {
+/** What the website of a bucket serves. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
+function WebsiteAccess({ bucket }) {
   if (bucket.blocks_public_access) {
     return html`<p class="notice">Public access to this bucket is blocked, so a website serves nothing until you unblock it.</p>`;
   }
-  return bucket.website_scope === "policy"
-    ? html`<p class="notice">
-        The bucket policy grants anonymous reads, so a website serves only the objects that the policy grants. If you remove
-        that grant, the website publishes the whole bucket.
-      </p>`
-    : html`<p class="notice warning">
-        A website publishes <strong>every object in this bucket</strong> to anyone, without an access key. To publish only
-        some objects, first add a bucket policy that grants anonymous reads of those objects.
-      </p>`;
+  return html`<p class=${bucket.is_public ? "hint" : "notice"}>
+    A website serves only the objects that anonymous users can read.${" "}
+    ${!bucket.is_public && html`This bucket is private. <a href="#/buckets/${bucket.name}/sharing">Make it public</a>`}
+  </p>`;
 }
 
 /** The website configuration, or the defaults for a new one. @param {string} text */
@@ -138,23 +115,14 @@ export function Website({ bucket, stored }) {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const body = buildConfiguration(form, value.rules);
-    const redirects = form.has("host");
-    if (!redirects && (!value.isOn || value.host)) open({ publish: body });
-    else if (redirects && value.rules.length) open({ discard: "Redirect all requests", body });
+    if (form.has("host") && value.rules.length) open({ discard: "Redirect all requests", body });
     else void act(() => store(body));
   };
   const disable = () => (value.rules.length ? open({ discard: "Disable", body: "" }) : act(() => store("")));
   const tag = value.isOn && html`<span class="tag">enabled</span>`;
   return html`<${SettingCard} title="Website hosting" tag=${tag} isInUse=${value.isOn} error=${error}>
     ${value.isOn && html`<${WebsiteUrls} bucket=${bucket} />`}
-    ${!value.host && html`<${WebsiteScope} bucket=${bucket} />`}
-    ${
-      dialog.publish &&
-      html`<${FormDialog} title="Enable website hosting?" button="Enable" save=${() => store(dialog.publish)} onClose=${close}>
-        ${value.host && html`<p>Requests are no longer redirected to <${Name} text=${value.host} />.</p>`}
-        <${CurrentWebsiteScope} name=${bucket.name} />
-      <//>`
-    }
+    ${!value.host && html`<${WebsiteAccess} bucket=${bucket} />`}
     ${
       dialog.discard &&
       html`<${FormDialog} title="Delete the routing rules?" button=${dialog.discard} isDanger=${true} save=${() => store(dialog.body)} onClose=${close}>
@@ -165,7 +133,7 @@ export function Website({ bucket, stored }) {
       <${Fields} key=${stored.text} stored=${value} />
       <${Problem} error=${error} />
       <div class="row">
-        <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable website…"} />
+        <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable website"} />
         ${value.isOn && html`<button type="button" disabled=${isBusy} onClick=${disable}>Disable</button>`}
       </div>
     </form>

@@ -135,7 +135,7 @@ impl Plan {
                 let mut steps = vec![
                     (Step::ResumeVersioning, may_change && is_versioned),
                     (Step::Policy(stage), has_policy),
-                    // The ACL and the website can publish objects that the policy withholds.
+                    // The ACL, and a website on Garage or 0.5.0, can publish objects that the policy withholds.
                     (Step::Acl, has_policy),
                     (Step::PostponeWebsite, !has_policy),
                 ];
