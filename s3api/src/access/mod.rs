@@ -6,7 +6,8 @@
 //!
 //! 1. A `Deny` in the bucket policy overrides everything below.
 //! 2. The bucket *owner*, which is an access key, may do everything. Other keys have their *grants*: per-bucket
-//!    permissions that are set through the admin API ([`BucketInfo::grants`]).
+//!    permissions that are set through the admin API ([`BucketInfo::grants`]). The write permission does not include
+//!    deleting versions or removing legal holds.
 //! 3. The bucket *policy* and the policies of the caller can allow more.
 //! 4. The *ACLs* of the bucket and of its objects can allow more, unless the owner has disabled them.
 //! 5. The *public-access block* revokes the public access that 3 and 4 allow.
@@ -280,7 +281,15 @@ impl<'q> AccessRequest<'q> {
         if is_owner {
             return as_owner;
         }
-        if granted_access.allows(self.grant) {
+        // Versioning would not protect against a writer that could delete versions. Without versioning, the only
+        // version is the object itself.
+        let destroys_history = query.action == "DeleteObjectVersion" && rules.is_versioned;
+        let required_grant = if destroys_history {
+            Action::Administer
+        } else {
+            self.grant
+        };
+        if granted_access.allows(required_grant) {
             return Decision::allowed("the access key has a grant in the bucket");
         }
         let is_restricted = rules.block.restrict_buckets;

@@ -68,8 +68,9 @@ const CLOSING: &str = "\
 - **Object keys** are stored byte for byte. As on AWS, a listing with control characters needs `encoding-type=url` to be
   readable by every XML parser. The SDKs request this automatically.
 - **Versions.** As on AWS, a request with a version ID requires the version action, such as `s3:GetObjectVersion`. The
-  write permission of an access key includes deleting versions, setting retention and changing legal holds. Only the
-  bucket owner, or a key that a policy allows, can configure versioning and Object Lock or bypass governance retention.
+  write permission of an access key includes setting retention and placing legal holds. Only the bucket owner, or a key
+  that a policy allows, can delete versions and delete markers, remove legal holds, bypass governance retention, or
+  configure versioning and Object Lock.
   A public bucket and a website serve only current versions. Unlike on AWS, concurrent requests can add [extra versions and delete
   markers](../use/versioning.md#differences-from-amazon-s3).
 - **Multipart uploads** are ordered by their completion, not by their initiation as on AWS. A completion therefore

@@ -123,7 +123,7 @@ impl BucketCheck<'_> {
                 bucket: &self.bucket.name,
                 key: self.key.as_ref().map(ObjectKey::as_str),
             },
-            grant: required_grant(action, kind),
+            grant: required_grant(action, kind, self.context),
             subject: match &self.metadata {
                 Some(metadata) => Subject::Object(metadata.internal.get(ACL).map(String::as_str)),
                 None => Subject::None,
@@ -159,8 +159,11 @@ fn denial(reason: &str) -> Explanation {
 }
 
 /// The permission that a key's grant must include for the operations of this action.
-fn required_grant(action: &str, kind: ResourceKind) -> Action {
+fn required_grant(action: &str, kind: ResourceKind, context: &Context) -> Action {
+    let places_hold =
+        |(key, value): &(String, String)| key.eq_ignore_ascii_case("s3:object-lock-legal-hold") && value == "ON";
     match (action, kind) {
+        ("PutObjectLegalHold", _) if !context.values.iter().any(places_hold) => Action::Administer,
         ("BypassGovernanceRetention", _) => Action::Administer,
         _ if ["Get", "Head", "List"].iter().any(|verb| action.starts_with(verb)) => Action::Read,
         (_, ResourceKind::Object) => Action::Write,

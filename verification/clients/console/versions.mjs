@@ -105,14 +105,16 @@ export function versionChecks(browser, page, address, run) {
       await button("Delete", dialog).click();
       await closed();
       await button(ODD).waitFor({ state: "detached" });
-      // Undeleting must remove both delete markers.
+      // Undeleting must look past both delete markers, and keep them.
       await s3("DELETE", BUCKET, ODD);
       await showDeleted();
       await page.getByRole("row", { name: "gone/" }).getByText("deleted").waitFor();
       await portray(page, "deleted");
+      const before = await versionCount(BUCKET, ODD);
       await button(`Undelete ${ODD}`).click();
       await button(`Download ${ODD}`).waitFor();
       assert.equal(await get(ODD), "first");
+      assert.equal(await versionCount(BUCKET, ODD), before + 1);
     },
 
     "page through a history, and delete versions permanently": async () => {

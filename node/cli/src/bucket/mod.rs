@@ -139,7 +139,7 @@ struct Permissions {
     /// Allow reading and listing objects.
     #[arg(long)]
     read: bool,
-    /// Allow reading, listing, writing and deleting objects.
+    /// Allow reading, listing, writing and deleting objects, but not deleting versions or removing legal holds.
     #[arg(long)]
     write: bool,
     /// Transfer ownership. Keys that the previous owner created are suspended; see `trellis key detach`.

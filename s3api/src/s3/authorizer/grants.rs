@@ -66,7 +66,8 @@ impl Authorizer<'_> {
         self.enforce(&verdict, operation, None)
     }
 
-    fn has_grant(&self, grant: Action) -> bool {
+    /// Whether the caller owns the bucket, or has a grant that includes `grant`.
+    pub(crate) fn has_grant(&self, grant: Action) -> bool {
         access(&self.request.caller, &self.bucket).allows(grant)
     }
 

@@ -32,6 +32,7 @@ use crate::store::{HeadObject, ObjectAddress};
 const KEYS_MAX: usize = 1000;
 /// The approximate memory of a deletion that is in progress.
 const DELETION_BYTES: usize = 24 << 10;
+const NOW_VERSIONED: &str = "Versioning was enabled during the request. Retry it if you may delete versions.";
 
 /// The body of DeleteObjects.
 pub(crate) const DELETE: Schema = group("Delete", &[OBJECT.required().at_most(KEYS_MAX), boolean("Quiet")]);
@@ -102,6 +103,23 @@ impl Preconditions {
         if address.version.is_some() {
             delete.bypass = lock::bypass(server, request, authorizer, address).await?;
         }
+        // The request was authorised for a bucket without versioning, but the store may find versioning enabled by
+        // now. It must then not delete a version for a caller that may only write.
+        if let Some(version) = address.version
+            && !authorizer.rules().is_versioned
+            && !authorizer.has_grant(Action::Administer)
+        {
+            if !version.is_null() {
+                return match server.store.head_object(HeadObject::new(address)).await.result {
+                    Ok(_) | Err(StoreError::DeleteMarker { .. }) => {
+                        Err(S3Error::with(Code::AccessDenied, NOW_VERSIONED))
+                    }
+                    Err(error) => self.handle_missing(error, address),
+                };
+            }
+            // This deletes the same object without versioning, and adds a delete marker with it.
+            delete.version = None;
+        }
         if self.size.is_some() || self.modified.is_some() {
             let current = match server.store.head_object(HeadObject::new(address)).await.result {
                 Ok(current) => current,
@@ -125,7 +143,10 @@ impl Preconditions {
             .delete_object(&origin, address.bucket, address.key, delete)
             .await
         {
-            Ok(deletion) => Ok(deletion),
+            Ok(deletion) => Ok(Deletion {
+                version: deletion.version.or_else(|| address.version.cloned()),
+                ..deletion
+            }),
             // A condition does not distinguish a delete marker from a missing object.
             Err(StoreError::NoSuchKey) if authorizer.rules().is_versioned => {
                 match server.store.head_object(HeadObject::new(address)).await.result {

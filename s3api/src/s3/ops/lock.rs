@@ -78,7 +78,10 @@ pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<
         _ => LockChange::LegalHold(xml::read(&document, &HOLD)?.text("Status") == Some("ON")),
     };
     request.context.set_new_lock(as_headers(change));
-    if needs_document {
+    if matches!(change, LockChange::LegalHold(false)) {
+        // The write permission includes placing a hold, but not removing one.
+        authorizer.authorize(server, Action::Administer).await?;
+    } else if needs_document {
         authorizer.authorize(server, Action::Write).await?;
     }
     require_object_lock(&authorizer)?;

@@ -1,11 +1,12 @@
 //! The permissions that versions and Object Lock require.
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use trellis_s3api::bucket::{Access, EVERYONE};
 
 use super::locks::{BYPASS, FUTURE, HOLD, MODE, put_hold, put_retained, put_retention, with_object_lock};
 use super::{MARKER, TAGS, copy, delete_many, set_versioning, version_id, versioned};
-use crate::common::{Request, Server};
+use crate::common::{GUEST, Request, Response, Server};
 use crate::permissions::condition_keys::{set_policy, statement};
 use crate::permissions::grant;
 use crate::permissions::policies::by_guest;
@@ -95,24 +96,96 @@ async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
 }
 
 #[tokio::test]
+async fn a_writer_deletes_objects_but_needs_a_policy_to_delete_versions() {
+    for status in ["Enabled", "Suspended"] {
+        let server = Server::start().await;
+        server.put("/bucket/key", "null").await.expect(200, "");
+        set_versioning(&server, "<Status>Enabled</Status>")
+            .await
+            .expect(200, "");
+        let version = version_id(&server.put("/bucket/key", "new").await);
+        grant(&server, GUEST, Access::ReadWrite);
+        let acl = Request::new("PUT", "/bucket?acl").header("x-amz-grant-write", format!("id={GUEST}"));
+        acl.send(&server).await.expect(200, "");
+        let marker = version_id(&by_guest(Request::new("DELETE", "/bucket/key")).send(&server).await);
+        set_versioning(&server, &format!("<Status>{status}</Status>"))
+            .await
+            .expect(200, "");
+
+        let ids = ["null", version.as_str(), marker.as_str()];
+        for id in ids {
+            let delete = Request::new("DELETE", &format!("/bucket/key?versionId={id}"));
+            for request in [delete, delete_many(&[id])] {
+                assert!(!is_allowed(&server, request).await, "{status} {id}");
+            }
+        }
+        assert_eq!(server.get("/bucket?versions").await.elements("VersionId").len(), 3);
+        allow(&server, &["DeleteObjectVersion"]).await;
+        assert!(is_allowed(&server, delete_many(&ids)).await);
+        assert!(server.get("/bucket?versions").await.elements("VersionId").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_writer_deletes_the_null_version_in_a_bucket_without_versioning() {
+    let server = Server::start().await;
+    grant(&server, GUEST, Access::ReadWrite);
+    server.put("/bucket/key", "text").await.expect(200, "");
+    let delete = by_guest(Request::new("DELETE", "/bucket/key?versionId=null"));
+    assert_eq!(version_id(&delete.send(&server).await), "null");
+    server.get("/bucket/key").await.expect(404, "NoSuchKey");
+}
+
+#[tokio::test]
+async fn a_writer_deletes_no_version_with_a_request_that_started_before_versioning() {
+    let server = Server::start().await;
+    grant(&server, GUEST, Access::ReadWrite);
+    server.put("/bucket/key", "null").await.expect(200, "");
+    // The body is unsigned and padded, so that it can name a version that does not exist yet.
+    let request = by_guest(Request::new("POST", "/bucket?delete")).body([b' '; 1000]);
+    let request = request.hash("UNSIGNED-PAYLOAD").header("expect", "100-continue");
+    let bytes = request
+        .unsigned("connection", "close")
+        .bytes(&server.address.to_string());
+    let mut stream = server.connect().await;
+    stream.write_all(&bytes[..bytes.len() - 1000]).await.unwrap();
+    // `100 Continue` shows that the server has read the bucket's settings.
+    stream.read_exact(&mut [0; 25]).await.unwrap();
+
+    set_versioning(&server, "<Status>Enabled</Status>")
+        .await
+        .expect(200, "");
+    let version = version_id(&server.put("/bucket/key", "new").await);
+    let mut body = delete_many(&["null", &version]).body;
+    body.resize(1000, b' ');
+    stream.write_all(&body).await.unwrap();
+    assert_eq!(Response::read(&mut stream).await.elements("Code"), ["AccessDenied"]);
+    for (id, content) in [("null", "null"), (version.as_str(), "new")] {
+        assert_eq!(server.get(&format!("/bucket/key?versionId={id}")).await.text(), content);
+    }
+}
+
+#[tokio::test]
 async fn a_writer_sets_locks_but_needs_a_policy_to_bypass_them() {
     let server = with_object_lock().await;
-    grant(&server, crate::common::GUEST, Access::ReadWrite);
+    grant(&server, GUEST, Access::ReadWrite);
     let version = version_id(&by_guest(put_retained("GOVERNANCE", FUTURE)).send(&server).await);
-    for request in [
-        put_hold("ON"),
-        put_hold("OFF"),
-        put_retention("GOVERNANCE", "2201-01-01T00:00:00Z"),
-    ] {
+    for request in [put_hold("ON"), put_retention("GOVERNANCE", "2201-01-01T00:00:00Z")] {
         assert!(is_allowed(&server, request).await);
     }
+    for request in [put_hold("OFF"), put_hold("OFF").header(HOLD, "ON")] {
+        assert!(!is_allowed(&server, request).await);
+    }
+    assert_eq!(server.head("/bucket/key").await.header(HOLD), Some("ON"));
+    allow(&server, &["PutObjectLegalHold", "DeleteObjectVersion"]).await;
+    assert!(is_allowed(&server, put_hold("OFF")).await);
     let bypassing =
         [put_retention("GOVERNANCE", FUTURE), delete_many(&[&version])].map(|request| request.header(BYPASS, "true"));
     let configuring = ["/bucket?versioning", "/bucket?object-lock"].map(|path| Request::new("PUT", path));
     for request in bypassing.clone().into_iter().chain(configuring) {
         assert!(!is_allowed(&server, request).await);
     }
-    allow(&server, &["BypassGovernanceRetention"]).await;
+    allow(&server, &["BypassGovernanceRetention", "DeleteObjectVersion"]).await;
     for request in bypassing {
         assert!(is_allowed(&server, request).await);
     }
@@ -188,7 +261,7 @@ async fn lock_conditions_apply_to_headers_and_documents() {
 #[tokio::test]
 async fn changing_an_annotation_of_a_retained_version_needs_the_bypass() {
     let server = with_object_lock().await;
-    grant(&server, crate::common::GUEST, Access::ReadWrite);
+    grant(&server, GUEST, Access::ReadWrite);
     put_retained("GOVERNANCE", FUTURE).send(&server).await.expect(200, "");
     let path = "/bucket/key?annotation&annotationName=note";
     let (put, delete) = (Request::new("PUT", path).body("text"), Request::new("DELETE", path));

@@ -5,10 +5,11 @@ import { call, parse, pathOf, read } from "./s3.js";
 const ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 /** The headers that give a new object the grants of this one. There are none for the default ACL.
- * @param {string} bucket @param {string} key
+ * @param {string} bucket @param {string} key @param {string} [version]
  */
-export async function aclHeaders(bucket, key) {
-  const response = await call("GET", pathOf(bucket, key), { query: { acl: "" } }).catch((error) => {
+export async function aclHeaders(bucket, key, version) {
+  const query = { acl: "", ...(version && { versionId: version }) };
+  const response = await call("GET", pathOf(bucket, key), { query }).catch((error) => {
     throw new Error(`Its ACL cannot be read, and would be lost: ${error.message}`);
   });
   const xml = parse(response.text);

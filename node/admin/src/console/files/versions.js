@@ -1,6 +1,8 @@
 // The versioning state of a bucket, and listing and deleting versions.
 
-import { call, decodedKey, list, parse, read, removeObjects } from "./s3.js";
+import { aclHeaders } from "./acl.js";
+import { copyObject } from "./copy.js";
+import { call, decodedKey, head, list, parse, read, removeObjects } from "./s3.js";
 import { Refused } from "./session.js";
 
 /**
@@ -104,20 +106,52 @@ export async function listHistory(bucket, key, after, count) {
   };
 }
 
-/** Removes the delete markers that hide the newest version of an object. @param {string} bucket @param {string} key */
-export async function undelete(bucket, key) {
+/** The newest version of an object that has content, and the delete markers that hide it.
+ * @param {string} bucket @param {string} key
+ */
+async function findHidden(bucket, key) {
   /** @type {Version[]} */
   const markers = [];
   for (let after = /** @type {string | null} */ (null); ; ) {
     const page = await listHistory(bucket, key, after, 100);
-    const newest = page.versions.findIndex(({ isDeleted }) => !isDeleted);
-    markers.push(...(newest < 0 ? page.versions : page.versions.slice(0, newest)));
-    if (newest >= 0) break;
+    for (const version of page.versions) {
+      if (!version.isDeleted) return { newest: version, markers };
+      markers.push(version);
+    }
     if (!page.next) throw new Error("This object cannot be undeleted, because none of its versions is left.");
     after = page.next;
   }
+}
+
+/** Whether a write would permanently replace another version than `source`, as it can while versioning is suspended.
+ * @param {string} bucket @param {Version} source
+ */
+async function writeReplacesVersion(bucket, { key, version }) {
+  if (version === "null" || (await visibleVersioning(bucket))?.status === "Enabled") return false;
+  // 405 is the response for a delete marker.
+  return (await head(bucket, key, "null").catch(nullOn(404)).catch(nullOn(405))) !== null;
+}
+
+/** Makes a copy of the newest version of a deleted object current. That needs only the write permission, and keeps the
+ * deletion in the history. If no copy is possible, it removes the delete markers instead.
+ * @param {string} bucket @param {string} key
+ */
+export async function undelete(bucket, key) {
+  const { newest, markers } = await findHidden(bucket, key);
+  if (markers.length === 0) return;
+  // 400 is the response for an object with a customer-provided key.
+  const stored = await head(bucket, key, newest.version).catch(nullOn(400));
+  if (stored && !(await writeReplacesVersion(bucket, newest))) {
+    const source = { bucket, key, version: newest.version, stored };
+    const acl = await aclHeaders(bucket, key, newest.version);
+    const target = { bucket, key, acl, condition: { "if-none-match": "*" } };
+    await copyObject(source, target, () => {}, new AbortController().signal);
+    return;
+  }
   const [failed] = await removeObjects(bucket, markers);
-  if (failed) throw new Error(failed.message);
+  if (!failed) return;
+  const cause = stored ? "versioning is suspended" : "the object has a customer-provided key (SSE-C)";
+  throw new Error(`Undeleting needs the owner's permission to delete versions, because ${cause}: ${failed.message}`);
 }
 
 /** Permanently deletes all versions of one object or of all objects below a prefix, and yields the result of each batch.

@@ -202,9 +202,14 @@ fn bucket_report_names_the_keys_that_can_destroy_history() {
     node.run("bucket allow photos --key reader --read");
     assert_eq!(destroyers(), Value::Null);
     node.run("bucket versioning photos enable");
-    assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, true, false]);
-    let denial = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObjectVersion", "Resource": "arn:aws:s3:::photos/*"});
-    node.as_owner("PUT /photos?policy", &[], &json!({ "Statement": denial }).to_string());
     assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, false, false]);
+    let statement = json!({"Effect": "Allow", "Principal": {"AWS": "laptop"}, "Action": "s3:DeleteObjectVersion",
+        "Resource": "arn:aws:s3:::photos/*"});
+    node.as_owner(
+        "PUT /photos?policy",
+        &[],
+        &json!({ "Statement": statement }).to_string(),
+    );
+    assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, true, false]);
     assert_contains(&node.run("bucket show photos"), &["keys that can destroy history"]);
 }

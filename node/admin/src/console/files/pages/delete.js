@@ -116,7 +116,8 @@ export const EmptyBucketDialog = (props) =>
 function Consequence({ status, isPermanent }) {
   if (isPermanent) {
     return html`<p class="notice warning">
-      All versions and delete markers are deleted <strong>permanently</strong>. This cannot be undone.
+      All versions and delete markers are deleted <strong>permanently</strong>. This cannot be undone, and only the
+      bucket's owner or a key that a policy allows can do it.
     </p>`;
   }
   if (status === "Enabled") {

@@ -93,7 +93,7 @@ export function LockDialog({ bucket, version, canWrite, onClose }) {
         </section>
         <section class="part">
           <h3>Legal hold</h3>
-          <p class="hint">A legal hold prevents the deletion of this version until the hold is removed.</p>
+          <p class="hint">A legal hold prevents the deletion of this version until the bucket's owner removes the hold.</p>
           <${Problem} error=${hold.error} />
           <button type="button" disabled=${hold.isBusy} onClick=${() => hold.act(toggleHold)}>
             ${lock.isHeld ? "Remove legal hold" : "Place legal hold"}
