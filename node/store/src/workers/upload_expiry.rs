@@ -3,6 +3,8 @@
 //! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload that
 //! [has expired](trellis_spec::upload::IdlePeriods) is aborted in the same way as by a client, with a compare-and-swap on
 //! its row. A check lists all parts on a quorum, so an upload that receives no writes is checked less and less often.
+//!
+//! An upload for which a lifecycle rule sets a time is left to that rule, even while the rule is paused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
+use trellis_s3api::settings::Setting;
+use trellis_s3api::settings::lifecycle::Lifecycle;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BucketId, BucketState, Row, RowKey, Upload, UploadId, bucket_of, successor};
@@ -54,6 +58,21 @@ struct Candidate {
     bucket: BucketId,
     key: ObjectKey,
     upload: UploadId,
+}
+
+/// A bucket according to a quorum.
+struct ScannedBucket {
+    info: BucketInfo,
+    /// `None` if this release cannot read the rules.
+    lifecycle: Option<Lifecycle>,
+}
+
+impl ScannedBucket {
+    /// Whether the idle period applies to the uploads of `key`. Rules that cannot be read might keep any upload.
+    fn has_idle_limit(&self, key: &ObjectKey) -> bool {
+        let lifecycle = self.lifecycle.as_ref();
+        lifecycle.is_some_and(|lifecycle| !lifecycle.aborts_uploads_of(key.as_str()))
+    }
 }
 
 /// The state of an unfinished upload according to a quorum.
@@ -164,7 +183,7 @@ impl UploadExpiry {
         previous: &Checks,
         found: &mut Checks,
     ) -> Result<(), StoreError> {
-        let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
+        let mut last_lookup: Option<(BucketId, Option<ScannedBucket>)> = None;
         let mut from = Some(prefix.to_vec());
         while let Some(start) = from {
             let permit = self.coordinator.replica.disk_permit().await;
@@ -173,19 +192,20 @@ impl UploadExpiry {
             for candidate in candidates {
                 let id = candidate.bucket;
                 // Candidates are ordered by bucket, so the last lookup can be reused.
-                let bucket_info = match last_lookup.take().filter(|(last, _)| *last == id) {
-                    Some((_, bucket_info)) => bucket_info,
+                let bucket = match last_lookup.take().filter(|(last, _)| *last == id) {
+                    Some((_, bucket)) => bucket,
                     None => self.existing_bucket(id).await?,
                 };
-                if let Some(bucket_info) = &bucket_info {
+                if let Some(bucket) = &bucket {
+                    let has_idle_limit = bucket.has_idle_limit(&candidate.key);
                     let check = match previous.get(&(id, candidate.upload)) {
-                        Some(check) if self.is_reusable(check) => Some(*check),
-                        Some(_) | None => self.check_upload(bucket_info, &candidate).await?,
+                        Some(check) if self.is_reusable(check, has_idle_limit) => Some(*check),
+                        Some(_) | None => self.check_upload(&bucket.info, &candidate).await?,
                     };
                     found.extend(check.map(|check| ((id, candidate.upload), check)));
                     self.coordinator.progress(Job::UploadExpiry).step();
                 }
-                last_lookup = Some((id, bucket_info));
+                last_lookup = Some((id, bucket));
             }
             self.coordinator.throttle_steps(1).await;
             from = next;
@@ -224,18 +244,30 @@ impl UploadExpiry {
     }
 
     /// The bucket; `None` if it has been deleted, together with its uploads.
-    async fn existing_bucket(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
+    async fn existing_bucket(&self, id: BucketId) -> Result<Option<ScannedBucket>, StoreError> {
         let stored = self.buckets.stored_bucket(id).await?;
-        let bucket = stored.map(|stored| stored.row.bucket);
-        let in_use = bucket.filter(|bucket| bucket.state != BucketState::Deleted);
-        Ok(in_use.as_ref().and_then(info))
+        let Some(stored) = stored.filter(|stored| stored.row.bucket.state != BucketState::Deleted) else {
+            return Ok(None);
+        };
+        let lifecycle = match stored.row.settings.get(Setting::Lifecycle) {
+            Some(document) => Lifecycle::parse(document),
+            None => Some(Lifecycle::default()),
+        };
+        Ok(info(&stored.row.bucket).map(|info| ScannedBucket { info, lifecycle }))
+    }
+
+    /// Whether the idle period applies to an upload now. A rule may have been added since the scan read the bucket.
+    async fn has_idle_limit_now(&self, candidate: &Candidate) -> Result<bool, StoreError> {
+        let bucket = self.existing_bucket(candidate.bucket).await?;
+        Ok(bucket.is_some_and(|bucket| bucket.has_idle_limit(&candidate.key)))
     }
 
     /// Reusing a check affects only the reported size: it neither causes nor delays an abort.
-    fn is_reusable(&self, check: &Check) -> bool {
+    fn is_reusable(&self, check: &Check, has_idle_limit: bool) -> bool {
         let idle_us = check.at_us.saturating_sub(check.row_us.max(check.part_us));
         let (now_us, reuse_us) = (self.coordinator.due_us(), idle_us.saturating_mul(REUSE_FACTOR));
-        now_us.abs_diff(check.at_us) < reuse_us.min(REUSE_MAX_US) && !self.has_expired(check, now_us)
+        let is_due = has_idle_limit && self.has_expired(check, now_us);
+        now_us.abs_diff(check.at_us) < reuse_us.min(REUSE_MAX_US) && !is_due
     }
 
     fn has_expired(&self, check: &Check, now_us: u64) -> bool {
@@ -267,10 +299,9 @@ impl UploadExpiry {
             initiated_ms: upload.row.initiated_ms,
             bytes: parts().map(|part| part.size).sum(),
         };
+        let is_due = self.has_expired(&check, now_us) && self.has_idle_limit_now(candidate).await?;
         let is_aborted = match self.coordinator.permit(Job::UploadExpiry, Removal::Rows) {
-            Some(permit) if self.has_expired(&check, now_us) => {
-                self.abort_idle(&permit, bucket, &candidate.key, &upload).await
-            }
+            Some(permit) if is_due => self.abort_idle(&permit, bucket, &candidate.key, &upload).await,
             Some(_) | None => false,
         };
         Ok((!is_aborted).then_some(check))

@@ -117,6 +117,13 @@ impl Lifecycle {
         expirations.min_by_key(|(expires_at, _)| *expires_at)
     }
 
+    /// Whether a rule sets the time at which the uploads of `key` are aborted.
+    pub fn aborts_uploads_of(&self, key: &str) -> bool {
+        let initiated = Timestamp::from_ms(0);
+        self.expiration_time(Subject::Upload { key, initiated }, DAY_MS)
+            .is_some()
+    }
+
     /// The rules, in document order.
     pub fn rules(&self) -> &[Rule] {
         &self.rules

@@ -193,6 +193,48 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
 }
 
 #[test]
+fn lifecycle_rule_takes_precedence_over_the_idle_period() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
+        let rule = |prefix: &str, status: &str, action: &str| {
+            format!(
+                "<Rule><ID>{prefix}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{action}</Rule>"
+            )
+        };
+        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>9</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+        let rules = [
+            rule("a", "Enabled", abort),
+            rule("b", "Disabled", abort),
+            rule("c", "Enabled", "<Expiration><Days>30</Days></Expiration>"),
+        ];
+        cluster.set_rules(Some(&rules.concat())).await;
+        let covered = cluster.start_upload("a").await;
+        for name in ["b", "c", "d"] {
+            cluster.start_upload(name).await;
+        }
+        cluster.sleep(8 * DAY).await;
+        assert!(cluster.is_open(&covered).await);
+        assert_eq!(cluster.stores[2].unfinished_uploads().unwrap().count, 1);
+        cluster.sleep(2 * DAY + 2 * HOUR).await;
+        assert!(!cluster.is_open(&covered).await);
+    });
+}
+
+#[test]
+fn idle_upload_is_kept_while_the_lifecycle_rules_are_unreadable() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
+        cluster.set_rules(Some("<RuleOfALaterRelease/>")).await;
+        let upload = cluster.start_upload("a").await;
+        cluster.sleep(8 * DAY).await;
+        assert!(cluster.is_open(&upload).await);
+        cluster.set_rules(None).await;
+        cluster.sleep(HOUR).await;
+        assert!(!cluster.is_open(&upload).await);
+    });
+}
+
+#[test]
 fn idle_uploads_are_kept_if_expiry_is_disabled() {
     Simulation::run(4, |simulation| async move {
         let no_expiry = Limits {
