@@ -160,6 +160,37 @@ export function versionChecks(browser, page, address, run) {
       await tab.context().close();
     },
 
+    "a writer undeletes, but never by replacing a null version": async () => {
+      const bucket = `undelete-${run}`;
+      const setStatus = (status) =>
+        s3("PUT", bucket, "", {
+          query: { versioning: "" },
+          body: `<VersioningConfiguration><Status>${status}</Status></VersioningConfiguration>`,
+        });
+      await s3("PUT", bucket);
+      await s3("PUT", bucket, "old", { body: "null version" });
+      await setStatus("Enabled");
+      for (const name of ["old", "new"]) {
+        await s3("PUT", bucket, name, { body: name });
+        await s3("DELETE", bucket, name);
+      }
+      await setStatus("Suspended");
+      await page.reload();
+      await go(`${bucket}/sharing`);
+      const credentials = await shareWithApplication("writer");
+      await page.reload();
+      await submit({ click: () => page.getByLabel(/^Permissions of .*writer/).selectOption("allow-write") });
+      const { page: tab } = await signedIn(browser, address, credentials);
+      await tab.getByRole("link", { name: bucket }).click();
+      await showDeleted(tab);
+      await button("Undelete new", tab).click();
+      await button("Download new", tab).waitFor();
+      await button("Undelete old", tab).click();
+      await tab.getByRole("alert").getByText("versioning is suspended").waitFor();
+      assert.equal((await s3("GET", bucket, "old", { query: { versionId: "null" } })).text, "null version");
+      await tab.context().close();
+    },
+
     "the settings warn about a Deny that a version ID bypasses": async () => {
       const Statement = {
         Effect: "Deny",
