@@ -16,7 +16,6 @@ services:
       TRELLIS_BUCKETS: uploads
     ports:
       - "127.0.0.1:3900:3900" # S3
-      - "127.0.0.1:3903:3903" # metrics
       - "127.0.0.1:3904:3904" # console
     # Contains the cluster secret as well as the data.
     volumes: [data:/var/lib/trellis]

@@ -60,7 +60,8 @@ persistence:
   accessMode: ReadWriteOnce
 
 # Configuration keys as variables: [s3] region is TRELLIS_S3_REGION. These override the chart's own variables.
-# TRELLIS_ADMIN_LISTEN and TRELLIS_METRICS_LISTEN can be "off", which also removes their ports from the Services.
+# TRELLIS_ADMIN_LISTEN can be "off", which also removes its Service. TRELLIS_METRICS_LISTEN: "0.0.0.0:3903" enables the
+# metrics without a ServiceMonitor.
 env: {}
 # More variables in Kubernetes syntax, for example with valueFrom.
 extraEnv: []
@@ -99,7 +100,7 @@ ingress:
   # A TLS Secret that covers all hosts. Without one, the Ingress serves plain HTTP.
   tlsSecret: ""
 
-# Requires the Prometheus Operator.
+# Enables the metrics, which have no authentication. Requires the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s

@@ -42,7 +42,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
 {{/*
-"true" unless a listener is turned off. The arguments are the root context and the listener's variable. YAML reads an
+"true" if a listener is on. The arguments are the root context and the listener's variable. YAML reads an
 unquoted `off` as false.
 */}}
 {{- define "trellis.listens" -}}
@@ -50,6 +50,8 @@ unquoted `off` as false.
 {{- $name := last . -}}
 {{- $value := get $values.env $name -}}
 {{- range $values.extraEnv }}{{ if eq .name $name }}{{ $value = .value }}{{ end }}{{ end -}}
+{{- /* The metrics have no authentication, so they are off unless something requests them. */ -}}
+{{- if and (eq $name "TRELLIS_METRICS_LISTEN") (eq (toString $value) "") }}{{ $value = $values.serviceMonitor.enabled }}{{ end -}}
 {{- if not (has (toString $value | lower) (list "off" "false")) }}true{{ end -}}
 {{- end -}}
 

@@ -139,7 +139,7 @@ fn first_start_with_the_command_server_logs_only_in_the_configured_format() {
 }
 
 #[test]
-fn first_start_keeps_all_earlier_secrets_and_listens_on_all_interfaces() {
+fn first_start_keeps_all_earlier_secrets_and_listens_on_all_interfaces_without_metrics() {
     let mut container = Container::new();
     for section in ["S3", "METRICS", "ADMIN"] {
         container.command.env_remove(format!("TRELLIS_{section}_LISTEN"));
@@ -157,8 +157,9 @@ fn first_start_keeps_all_earlier_secrets_and_listens_on_all_interfaces() {
     assert_eq!(container.read("cluster.secret.unused"), "cluster.secret.unused");
     assert_eq!(container.read("cluster.secret.unused-2"), "cluster.secret");
     let config: toml::Table = container.read("trellis.toml").parse().unwrap();
-    let listeners = ["s3", "metrics", "admin"].map(|table| config[table]["listen"].as_str().unwrap());
-    assert_eq!(listeners, ["0.0.0.0:3900", "0.0.0.0:3903", "0.0.0.0:3904"]);
+    let listeners = ["s3", "admin"].map(|table| config[table]["listen"].as_str().unwrap());
+    assert_eq!(listeners, ["0.0.0.0:3900", "0.0.0.0:3904"]);
+    assert_eq!(config.get("metrics").and_then(|metrics| metrics.get("listen")), None);
 }
 
 #[test]

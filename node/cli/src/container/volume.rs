@@ -165,7 +165,7 @@ impl Volume {
                 .map(|address| OsString::from(format!("--address={address}"))),
         );
         // A published port cannot reach the container's loopback interface.
-        for (section, port) in [("s3", 3900), ("metrics", 3903), ("admin", 3904)] {
+        for (section, port) in [("s3", 3900), ("admin", 3904)] {
             if !variables.is_set(&format!("TRELLIS_{}_LISTEN", section.to_ascii_uppercase())) {
                 options.push(format!("--{section}=0.0.0.0:{port}").into());
             }
