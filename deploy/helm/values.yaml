@@ -48,8 +48,9 @@ cluster:
 #   topology  the zone is the node's topology.kubernetes.io/zone label (requires Kubernetes 1.35)
 zoneSource: pod
 
-# Whether pods run on different Kubernetes nodes: "preferred", "required" or "none". Use "required" in production.
-podAntiAffinity: preferred
+# Whether pods run on different Kubernetes nodes: "required", "preferred" or "none". With fewer nodes than pods, choose
+# "preferred" and the zoneSource "node".
+podAntiAffinity: required
 
 # Kubernetes does not allow changes to these values after the installation.
 persistence:
@@ -160,7 +161,7 @@ podLabels: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
-# Replaces the affinity that podAntiAffinity generates.
+# Further rules, which are merged with those of podAntiAffinity. A list here replaces the generated list of the same name.
 affinity: {}
 # Replaces the constraint that spreads pods evenly over the zones of zoneSource.
 topologySpreadConstraints: []

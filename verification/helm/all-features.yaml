@@ -3,7 +3,6 @@ buckets: [photos, backups]
 commonLabels: { example.org/owner: storage, app.kubernetes.io/component: store }
 corsOrigins: ["https://app.example.org"]
 zoneSource: topology
-podAntiAffinity: required
 cluster:
   zoneRedundancy: 3
   partitions: 32

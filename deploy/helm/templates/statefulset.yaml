@@ -47,18 +47,15 @@ spec:
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- $sameNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-      {{- if .Values.affinity }}
-      affinity: {{- toYaml .Values.affinity | nindent 8 }}
-      {{- else if eq .Values.podAntiAffinity "required" }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution: {{- list $sameNode | toYaml | nindent 12 }}
+      {{- $affinity := dict }}
+      {{- if eq .Values.podAntiAffinity "required" }}
+      {{- $_ := set $affinity "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $sameNode)) }}
       {{- else if eq .Values.podAntiAffinity "preferred" }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{- toYaml $sameNode | nindent 16 }}
+      {{- $term := dict "weight" 100 "podAffinityTerm" $sameNode }}
+      {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+      {{- end }}
+      {{- with merge (deepCopy .Values.affinity) $affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- if .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{- toYaml .Values.topologySpreadConstraints | nindent 8 }}
