@@ -135,6 +135,7 @@ claim_tests! {
     version_pages,
     lost_values,
     full_items,
+    markers,
     caches,
     page_settling,
     handover,

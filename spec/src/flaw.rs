@@ -343,6 +343,16 @@ flaws! {
     PollBelowQuorum,
     /// A poll reports an item that no longer has one of the token's values, even if nothing has taken its place.
     PollIgnoresPurgedValue,
+    /// A range poll rejects a marker that is old enough for a later deletion to have been purged.
+    ExpiredMarkerAccepted,
+    /// The lifetime of a marker allows for clock skew.
+    MarkerExpiryIgnoresSkew,
+    /// The lifetime of a marker allows for a tombstone that was dated before the marker, and arrived after it.
+    MarkerExpiryIgnoresDelay,
+    /// A range poll without changes renews an ageing marker.
+    IdleMarkerNotRenewed,
+    /// A range poll stops waiting before its marker expires.
+    PollOutlastsMarker,
     /// A marker covers the dots that all responding replicas have received, not those that any of them has.
     MarkerOfAnyReplica,
     /// A marker covers the dots that had arrived before every page was read, not before any page.

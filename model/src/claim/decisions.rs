@@ -454,7 +454,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::Pages => "two keys",
         Topic::Tenures | Topic::Handover | Topic::SharedBlock | Topic::PageSettling => "four layouts",
         Topic::Upkeep => "one row",
-        Topic::LostValues | Topic::FullItems => "one value",
+        Topic::LostValues | Topic::FullItems | Topic::Markers => "one value",
         Topic::HealingTimers => "timing",
         Topic::HealingGuards => "placement",
         Topic::Resumed | Topic::Adoptions => "a snapshot includes memory",

@@ -26,6 +26,7 @@ mod key_deletion;
 mod layout;
 mod lifecycle_pause;
 mod local;
+mod markers;
 mod progress;
 mod q1_search;
 mod register;
@@ -113,6 +114,7 @@ pub fn all() -> Vec<Claim> {
         decisions::version_pages(),
         decisions::lost_values(),
         decisions::full_items(),
+        markers::claim(),
         decisions::caches(),
         decisions::page_settling(),
         decisions::handover(),

@@ -188,7 +188,7 @@ pub trait ItemStore: Send + Sync {
 
     /// Waits until an ascending range has items that the marker does not cover, or returns `None` when the timeout
     /// expires. Without a marker, it returns the whole range immediately. The result is the first page, whose size in
-    /// bytes the store bounds.
+    /// bytes the store bounds. A store whose markers expire rejects an old one, and renews it with an empty page.
     async fn poll_range(
         &self,
         bucket: &BucketInfo,

@@ -76,7 +76,8 @@
 //! - A lost item row is never spread, but its replica does not abstain. Until it is repaired, a read whose other
 //!   replicas are behind can miss a value, or return one that only the lost early dots excluded. Losing an item row
 //!   together with the keys of its value rows looks like a deletion.
-//! - A range poll misses a deletion that was purged before the poll.
+//! - A range poll cannot report a purged deletion, so markers [expire](MarkerLifetime). A failed deletion can still be
+//!   missed if it reaches a quorum only when its tombstone is already old.
 //! - A poll cannot distinguish a token of another item from one whose values were purged, and returns immediately.
 //! - Vectors only grow: by one run for each process that writes to the partition, and one for each write
 //!   that reached no replica and was not cancelled. Early dots that were forged never arrive, and so are never pruned.
@@ -85,6 +86,7 @@
 mod change_log;
 pub mod index;
 mod item;
+mod lifetime;
 mod limits;
 mod merge;
 mod message;
@@ -100,6 +102,7 @@ mod vector;
 
 pub use change_log::ChangeLog;
 pub use item::{Counts, Entry, Item, ItemChange, ItemRows, Siblings, Value, ValueRow};
+pub use lifetime::MarkerLifetime;
 pub use limits::{
     ContentDigests, DUPLICATE_BYTES_MAX, ITEM_BYTES_MAX, ITEM_DOTS_MAX, ITEM_VALUES_MAX, is_rejected_by_all,
     needs_digests,
@@ -109,7 +112,7 @@ pub use operation::{Command, Operation, Outcome};
 pub use range::{RangeWatch, Scan};
 pub use replica::{Batch, Replica};
 pub use round::{Input, Step};
-pub use token::{DecodeError, MARKER_CHARS_MAX, Marker, TOKEN_CHARS_MAX, Token};
+pub use token::{DatedMarker, DecodeError, MARKER_CHARS_MAX, Marker, TOKEN_CHARS_MAX, Token};
 pub use vector::{Dot, DotIssuer, Run, VersionVector};
 
 #[cfg(test)]

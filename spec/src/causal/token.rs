@@ -3,7 +3,8 @@
 //!
 //! The text is base64url without padding of a format byte, a four-byte checksum, and a group for each process: its
 //! eight bytes, a count, and that many varints. Each varint is the distance from the previous number. A token lists the
-//! numbers of its dots, and a marker the first and last number of each [run](Run).
+//! numbers of its dots, and a marker the first and last number of each [run](Run). A marker's date is one more dot,
+//! of a reserved process. A node of 0.5.0 takes it for a write, and copies it to the next marker.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,6 +26,8 @@ pub const MARKER_CHARS_MAX: usize = 1 << 20;
 const TOKEN_OF_TOMBSTONES: u8 = 0x10;
 const TOKEN_OF_LIVE_VALUES: u8 = 0x11;
 const MARKER: u8 = 0x20;
+/// The process whose dot is the date of a marker. Those of writes are random.
+const DATE: Incarnation = Incarnation(u64::MAX);
 const HEADER_BYTES: usize = 5;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -38,6 +41,16 @@ pub struct Token {
 /// The dots that a range poll no longer needs to report to its client. It is valid for the same or a smaller range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Marker(pub(super) VersionVector);
+
+/// A marker as its client has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DatedMarker {
+    /// The writes that the client has seen.
+    pub seen: Marker,
+    /// The time from which its [lifetime](super::MarkerLifetime) counts, in milliseconds since the Unix epoch. The markers
+    /// of 0.5.0 have none.
+    pub date_ms: Option<u64>,
+}
 
 /// The reason why a text is not a token or a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +149,27 @@ impl Marker {
         };
         let runs: Vec<Run> = ends.chunks(2).map(run).collect::<Result<_, _>>()?;
         Ok(Marker(runs.into()))
+    }
+}
+
+impl DatedMarker {
+    /// Returns the text for the client.
+    pub fn encode(&self) -> String {
+        let mut marker = self.seen.clone();
+        if let Some(number) = self.date_ms {
+            marker.0.insert(Dot { by: DATE, number });
+        }
+        marker.encode()
+    }
+
+    /// Parses a client's text.
+    pub fn decode(text: &str) -> Result<Self, DecodeError> {
+        let marker = Marker::decode(text)?;
+        let (dates, writes): (Vec<Run>, Vec<Run>) = marker.0.runs().iter().partition(|run| run.by == DATE);
+        Ok(DatedMarker {
+            seen: Marker(writes.into()),
+            date_ms: dates.first().map(|run| run.first),
+        })
     }
 }
 

@@ -177,6 +177,8 @@ impl<'a, B: Backend> Session<'a, B> {
         self.log.count(match (&changes, &marker) {
             (None, _) => "k2v: a range poll timed out",
             (Some(_), None) => "k2v: a range poll returned its first marker",
+            // The response only renews the marker.
+            (Some(changes), Some(_)) if changes.items.is_empty() => "k2v: a range poll timed out",
             (Some(_), Some(_)) => "k2v: a range poll returned changes",
         });
         let items = changes.as_ref().map_or(&[][..], |changes| &changes.items);

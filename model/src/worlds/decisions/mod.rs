@@ -23,6 +23,7 @@ mod key;
 mod lifecycle;
 mod lost_rows;
 mod lost_values;
+mod markers;
 mod modes;
 mod page_settling;
 mod pages;
@@ -182,6 +183,8 @@ topics! {
     PageSettling: page_settling::Transition,
     /// The K2V items that a replica without free space imports.
     FullItems: full_items::Pair,
+    /// The expiry and the renewal of a range poll's marker.
+    Markers: markers::Range,
     /// A restored node and a peer, which learn of adoptions in any order.
     Adoptions: adoptions::Pair,
     /// The revocation of a cached permission.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::multipart::PART_MIN_BYTES;
 use trellis_spec::block::GracePeriods;
+use trellis_spec::causal::MarkerLifetime;
 use trellis_spec::register::WriteMode;
 use trellis_spec::upload::IdlePeriods;
 use trellis_storage::BLOCK_MAX_BYTES;
@@ -239,6 +240,14 @@ impl Limits {
     /// The age at which tombstones are purged, in microseconds.
     pub(crate) fn tombstone_age_us(&self) -> u64 {
         self.tombstone_age_s.saturating_mul(1_000_000)
+    }
+
+    /// The periods that determine how long the marker of a range poll is valid.
+    pub(crate) fn marker_lifetime(&self) -> MarkerLifetime {
+        MarkerLifetime {
+            tombstone_age_ms: self.tombstone_age_s.saturating_mul(1000),
+            skew_ms: self.clock_skew_max_ms,
+        }
     }
 
     fn tombstone_age(&self) -> usize {

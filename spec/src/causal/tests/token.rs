@@ -6,12 +6,28 @@ use proptest::collection::btree_set;
 use proptest::prelude::{any, proptest};
 
 use super::*;
-use crate::causal::token::encode;
+use crate::causal::token::{DatedMarker, encode};
 
 #[test]
 fn text_form_is_stable() {
     assert_eq!(Token::default().encode(), "EJdWSzg");
     assert_eq!(token([1, 300]).encode(), "EduDDqcAAAAAAAAAAQIBqwI");
+}
+
+/// A node of 0.5.0 parses a marker with [`Marker::decode`], adds the dots that it returns, and encodes the result.
+#[test]
+fn date_survives_a_node_that_does_not_know_dates() {
+    for date_ms in [None, Some(1_800_000_000_000)] {
+        let mut dated = DatedMarker {
+            date_ms,
+            ..DatedMarker::default()
+        };
+        dated.seen.0.insert(dot(1, 1));
+        let mut plain = Marker::decode(&dated.encode()).unwrap();
+        plain.0.insert(dot(2, 7));
+        dated.seen.0.insert(dot(2, 7));
+        assert_eq!(DatedMarker::decode(&plain.encode()), Ok(dated));
+    }
 }
 
 #[test]

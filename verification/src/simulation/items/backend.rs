@@ -9,6 +9,7 @@ use trellis_s3api::store::items::{
     Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage, Tombstones,
 };
 use trellis_s3api_testing::changes::{RangeChanges, all_changes};
+use trellis_spec::causal::DatedMarker;
 use trellis_store::ClusterStore;
 
 use crate::k2v::{Backend, Failure};
@@ -102,6 +103,8 @@ impl Backend for SimulatedBackend<'_> {
         marker: Option<String>,
         timeout: Duration,
     ) -> Result<Option<RangeChanges>, Failure> {
+        // Most runs purge tombstones within seconds, and would reject every marker that has a date.
+        let marker = marker.map(|text| DatedMarker::decode(&text).expect("a node issued it").seen.encode());
         self.send(move |store, bucket| async move {
             all_changes(store.poll_range(&bucket, &partition, &range, marker.as_deref(), timeout)).await
         })

@@ -46,6 +46,9 @@ pub enum ItemError {
     /// A value of the item is lost. A write with this token replaces the item's values.
     #[error("a value of an item is corrupt on every replica")]
     Unreadable(RowKey, Token),
+    /// A deletion since the marker of a range poll may have been purged.
+    #[error("the marker has expired")]
+    MarkerExpired,
 }
 
 /// The operations of one request on items. It records whether they encountered a closed gate.

@@ -6,7 +6,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::causal::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
-use trellis_spec::causal::{Marker, RangeWatch, Scan, Siblings};
+use trellis_spec::causal::{DatedMarker, Marker, RangeWatch, Scan, Siblings};
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::Audience;
 use trellis_spec::row::{Blob, RowKey};
@@ -25,6 +25,8 @@ const CONCURRENT_RESOLUTIONS: usize = 128;
 const RETURNED_DOTS_MAX: usize = 2_000;
 /// The delay before a poll resumes waiting after a replica has reported a change that turned out not to be new.
 const WATCH_AGAIN_DELAY: Duration = Duration::from_millis(10);
+/// The time for which a poll waits even if its marker is about to expire, so that a quorum can reply.
+const WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// Consecutive entries of a range, in its direction.
 #[derive(Debug)]
@@ -51,7 +53,7 @@ pub struct ChangedItems {
 pub enum ChangesEnd {
     Next(ChangeCursor),
     /// The result is complete, and this is the marker for the next poll.
-    Marker(Marker),
+    Marker(DatedMarker),
 }
 
 /// The progress of a range poll that is reading its result.
@@ -59,14 +61,20 @@ pub enum ChangesEnd {
 pub struct ChangeCursor {
     /// The part of the range that has not been read.
     range: ItemRange,
-    since: Marker,
+    since: DatedMarker,
+    /// The date of the next marker, which is from before the first page.
+    started_ms: u64,
     changes: Changes,
 }
 
 impl ChangeCursor {
-    fn new(range: &ItemRange, since: Marker) -> Self {
-        let (range, changes) = (range.clone(), Changes::since(since.clone()));
-        ChangeCursor { range, since, changes }
+    fn new(range: &ItemRange, since: DatedMarker, started_ms: u64) -> Self {
+        ChangeCursor {
+            range: range.clone(),
+            changes: Changes::since(since.seen.clone()),
+            since,
+            started_ms,
+        }
     }
 }
 
@@ -88,19 +96,27 @@ impl ItemClient<'_> {
         Ok(page)
     }
 
-    /// Waits until the range has items with writes that the marker does not cover, and returns their first page, or
-    /// `None` at the timeout. Without a marker, it returns the first page of the whole range.
+    /// Waits until the range has items with writes that the marker does not cover, and returns their first page. At the
+    /// timeout, it returns an empty page if the marker must be renewed, and otherwise `None`. Without a marker, it returns
+    /// the first page of the whole range.
     pub async fn poll_range(
         &self,
         range: &ItemRange,
-        marker: Option<Marker>,
+        marker: Option<DatedMarker>,
         timeout: Duration,
     ) -> Result<Option<ChangedItems>, ItemError> {
+        // This fails on a node with a wrong clock, which can neither date a marker nor determine its age.
+        let started_ms = self.coordinator.creation_ms().await?;
         let Some(mut marker) = marker else {
-            return self
-                .read_changes(ChangeCursor::new(range, Marker::default()))
-                .await
-                .map(Some);
+            let cursor = ChangeCursor::new(range, DatedMarker::default(), started_ms);
+            return self.read_changes(cursor).await.map(Some);
+        };
+        let date_ms = marker.date_ms;
+        self.check_marker(date_ms)?;
+        let lifetime = self.coordinator.limits.marker_lifetime();
+        let timeout = match lifetime.wait_max_ms::<NodeRules>(date_ms, started_ms) {
+            Some(max_ms) => timeout.min(Duration::from_millis(max_ms).max(WAIT_MIN)),
+            None => timeout,
         };
         let clock = &self.coordinator.env.clock;
         let (end, mut has_read) = (clock.monotonic() + timeout, false);
@@ -109,38 +125,71 @@ impl ItemClient<'_> {
             let call_for = |marker| ItemCall::WatchRange(range.clone(), marker);
             let remaining = Some(end.saturating_sub(clock.monotonic()));
             let watch =
-                (self.coordinator).exchange::<RangeWatch<NodeRules>>(place, marker.clone(), call_for, remaining);
+                (self.coordinator).exchange::<RangeWatch<NodeRules>>(place, marker.seen.clone(), call_for, remaining);
             match self.record_gate(watch.await) {
                 RangeOutcome::Changed(key, values) => drop(self.resolve(&key, values).await?),
-                RangeOutcome::Unchanged => return Ok(None),
+                RangeOutcome::Unchanged => break,
                 // The poll timed out between a read of the range and the next wait for changes, so this is not a
                 // failure.
-                RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => return Ok(None),
+                RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => break,
                 RangeOutcome::Unavailable => return Err(ClusterError::NoQuorum.into()),
             }
-            let page = self.read_changes(ChangeCursor::new(range, marker)).await?;
+            let cursor = ChangeCursor::new(range, marker, self.now_ms());
+            let page = self.read_changes(cursor).await?;
             marker = match page.end {
-                ChangesEnd::Marker(next) if page.items.is_empty() => next,
+                ChangesEnd::Marker(DatedMarker { seen, .. }) if page.items.is_empty() => DatedMarker { seen, date_ms },
                 ChangesEnd::Marker(_) | ChangesEnd::Next(_) => return Ok(Some(page)),
             };
             has_read = true;
             clock.sleep(WATCH_AGAIN_DELAY).await;
         }
+        self.check_marker(date_ms)?;
+        if !lifetime.needs_renewal::<NodeRules>(date_ms, self.now_ms()) {
+            return Ok(None);
+        }
+        // A quorum has had no change at some time since the start of the poll. A later date could pass a deletion whose
+        // report is still in flight.
+        marker.date_ms = Some(started_ms);
+        Ok(Some(ChangedItems {
+            items: Vec::new(),
+            end: ChangesEnd::Marker(marker),
+        }))
+    }
+
+    /// Fails if a deletion since this date may have been purged by now.
+    fn check_marker(&self, date_ms: Option<u64>) -> Result<(), ItemError> {
+        let lifetime = self.coordinator.limits.marker_lifetime();
+        match lifetime.has_expired::<NodeRules>(date_ms, self.now_ms()) {
+            true => Err(ItemError::MarkerExpired),
+            false => Ok(()),
+        }
+    }
+
+    /// The time by the clock that also dates tombstones.
+    fn now_ms(&self) -> u64 {
+        self.coordinator.creation_us() / 1000
     }
 
     /// Reads the next items with writes that the poll's marker does not cover.
     #[boxed]
     pub async fn read_changes(&self, mut cursor: ChangeCursor) -> Result<ChangedItems, ItemError> {
         loop {
-            let page = self.scan(&cursor.range, usize::MAX, Some(&cursor.since), true).await?;
+            let page = self
+                .scan(&cursor.range, usize::MAX, Some(&cursor.since.seen), true)
+                .await?;
             cursor.changes.add_page::<_, _, NodeRules>(&page);
             let ItemPage {
                 entries: mut items,
                 next,
             } = self.resolve_suspects(page).await?;
+            // A slow client can delay a page for any time, so each page needs this check.
+            self.check_marker(cursor.since.date_ms)?;
             items.retain(|(_, siblings)| cursor.changes.add_item(siblings));
             let Some(next) = next else {
-                let end = ChangesEnd::Marker(cursor.changes.finish());
+                let end = ChangesEnd::Marker(DatedMarker {
+                    seen: cursor.changes.finish(),
+                    date_ms: Some(cursor.started_ms),
+                });
                 return Ok(ChangedItems { items, end });
             };
             cursor.range.advance_to(next);

@@ -261,6 +261,11 @@ impl Items {
                     false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
                 }
             }
+            ItemError::MarkerExpired => StoreError::InvalidRequest(
+                "the seen marker has expired, because deletions since then may have been purged; poll again without a \
+                 marker, and treat the items that are missing from the response as deleted"
+                    .to_owned(),
+            ),
             ItemError::Unreadable(key, token) => {
                 let [item, is_corrupt, with_token] = CORRUPT_ITEM;
                 StoreError::Unavailable(format!(

@@ -9,7 +9,7 @@ use trellis_env::{Boxed, boxed};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::{ChangesPage, EMPTY_TOKEN, NextChanges, PageEnd, PolledItem};
-use trellis_spec::causal::{MARKER_CHARS_MAX, Marker, Token};
+use trellis_spec::causal::{DatedMarker, MARKER_CHARS_MAX, Token};
 use trellis_spec::row::RowKey;
 
 use super::{Items, item_of, parse_token};
@@ -64,7 +64,8 @@ pub(super) async fn poll_range<'a>(
     timeout: Duration,
 ) -> Result<Option<ChangesPage>, StoreError> {
     let invalid = |error| StoreError::InvalidRequest(format!("the seen marker is not valid: {error}"));
-    let (client, marker) = (items.client(), marker.map(Marker::decode).transpose().map_err(invalid)?);
+    let marker = marker.map(DatedMarker::decode).transpose().map_err(invalid)?;
+    let client = items.client();
     let result = client.poll_range(&range, marker, timeout).await;
     let changes = items.check_read(bucket, &client, result).await?;
     changes.map(|changes| page_of(items, bucket, changes)).transpose()

@@ -7,6 +7,7 @@ mod clocks;
 mod lasting_faults;
 mod latency;
 mod limits;
+mod markers;
 mod polls;
 mod repairs;
 
