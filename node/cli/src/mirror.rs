@@ -64,10 +64,12 @@ pub(super) struct Mirror {
     /// A mirror from the backup without this option restores them. Implies --overwrite.
     #[arg(long)]
     backup: bool,
-    /// Resolve conflicts in favour of the source: also replace objects, items and settings that are not earlier copies.
+    /// Resolve conflicts in favour of the source: also replace, or with --delete remove, what is not an earlier copy.
     #[arg(long)]
     overwrite: bool,
-    /// Permanently delete the versions, items and settings that only the destination has. Implies --overwrite.
+    /// Permanently delete earlier copies of the versions, items and settings that the source has lost.
+    ///
+    /// Anything else that only the destination has is a conflict, unless you add --overwrite.
     #[arg(long)]
     delete: bool,
     /// Mirror an empty source even if the destination is not empty.

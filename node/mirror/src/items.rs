@@ -247,7 +247,14 @@ impl Job {
                     continue;
                 }
                 (Some(original), _) => original.v,
-                (None, Some(copy)) if copy.is_live() && options.delete => BTreeSet::from([None]),
+                (None, Some(copy)) if copy.is_live() && options.delete => {
+                    if !self.may_replace_item(subject, copy) {
+                        self.conflict(Some(partition), &format!("K2V item with the sort key {sort_key:?}"));
+                        self.session.count(|counts| counts.extra += 1);
+                        continue;
+                    }
+                    BTreeSet::from([None])
+                }
                 (None, copy) => {
                     let is_extra = copy.as_ref().is_some_and(Item::is_live);
                     self.session.count(|counts| counts.extra += u64::from(is_extra));

@@ -40,6 +40,8 @@ pub(crate) struct Job {
     pub(crate) can_encrypt: bool,
     /// Set once the destination has rejected a conditional write as not implemented.
     pub(crate) rejects_conditions: AtomicBool,
+    /// Likewise for a conditional delete, which fewer stores implement.
+    pub(crate) rejects_delete_conditions: AtomicBool,
     /// Set once a write has succeeded only without checksums in trailers.
     pub(crate) rejects_trailers: AtomicBool,
     /// Whether the destination's default encryption gives every copy another ETag.
@@ -86,6 +88,7 @@ impl Job {
             keeps_times,
             can_encrypt: true,
             rejects_conditions: AtomicBool::new(false),
+            rejects_delete_conditions: AtomicBool::new(false),
             rejects_trailers: AtomicBool::new(false),
             changes_etags: false,
             source_marks: Marks::default(),

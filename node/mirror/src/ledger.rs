@@ -1,4 +1,4 @@
-//! Records which values in a destination bucket are copies, so that a later run can replace those and no others.
+//! Records which values in a destination bucket are copies, so that a later run can replace or delete those and no others.
 //!
 //! Neither store can tell an outdated copy from a value that a client of the destination has written. The ledger is only
 //! evidence: without an entry, a difference is reported as a conflict, and nothing is lost. The absence of a setting or an
@@ -31,8 +31,10 @@ const ABSENT: [u8; 8] = [0; 8];
 /// Something in the destination whose value a write replaces irrevocably.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) enum Subject<'a> {
-    /// An object in a bucket without versioning, by its key.
+    /// An object in a bucket without versioning, or a null version, by its key.
     Object(&'a str),
+    /// A version or a delete marker, by its key and its version ID in the destination.
+    Version(&'a str, &'a str),
     /// A K2V item, by its partition key and its sort key.
     Item(&'a str, &'a str),
     /// A bucket setting, by its query parameter.

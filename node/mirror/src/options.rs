@@ -132,9 +132,9 @@ impl Options {
         Ok(())
     }
 
-    /// Whether values in the destination may be replaced even if they are not copies.
+    /// Whether values in the destination may be replaced or deleted even if they are not copies.
     pub(crate) fn overwrites(&self) -> bool {
-        self.overwrite || self.backup || self.delete
+        self.overwrite || self.backup
     }
 
     pub(crate) fn accepts(&self, loss: Loss) -> bool {

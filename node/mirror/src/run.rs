@@ -90,7 +90,8 @@ impl Mirror {
         let mut report = session.report().clone();
         if report.counts.extra > 0 && !session.options.delete {
             report.add_note(
-                "The destination has versions or items that the source does not have. --delete removes them.",
+                "The destination has versions or items that the source does not have. --delete removes those that \
+                 are earlier copies.",
             );
         }
         report.complete = report.failure_count == 0 && report.losses.iter().all(|loss| loss.accepted);

@@ -1,17 +1,21 @@
 //! Deletes a key or its versions in the destination.
 
+use std::sync::atomic::Ordering;
+
 use hyper::Method;
 
 use super::KeyJob;
 use crate::error::{Error, Result};
+use crate::ledger::Subject;
 use crate::listing::{Entry, NULL_VERSION};
 use crate::loss::Loss;
 use crate::plan::{Plan, Policy};
-use crate::transfer::Outcome;
+use crate::transfer::{CONDITION_ERRORS, Outcome};
 
 impl KeyJob<'_> {
-    /// Deletes the key without a version ID. The request is not retried, because each adds a delete marker.
-    pub(super) async fn add_marker(&self) -> Result<Outcome> {
+    /// Deletes the key without a version ID. The request is not retried, because each adds a delete marker. It fails
+    /// with [`Error::Changed`] if a client has replaced the object that is `expected`.
+    pub(super) async fn add_marker(&self, expected: Option<&Entry>) -> Result<Outcome> {
         let destination = &self.job.destination;
         let mut marker = Entry {
             version: NULL_VERSION.into(),
@@ -24,8 +28,16 @@ impl KeyJob<'_> {
             return Ok(Outcome::Copied(marker));
         }
         let call = destination.call("DeleteObject", Method::DELETE).key(self.key);
-        match destination.client.send_once(&call).await {
+        let expected = expected.filter(|_| !self.job.rejects_delete_conditions.load(Ordering::Relaxed));
+        let condition = expected.and_then(|entry| self.job.condition(Some(entry)));
+        let is_conditional = condition.is_some();
+        match destination.client.send_once(&call.headers(condition)).await {
             Ok(reply) => marker.version = reply.header("x-amz-version-id").unwrap_or(NULL_VERSION).into(),
+            Err(error) if is_conditional && error.has_code(CONDITION_ERRORS) => return Err(Error::Changed),
+            Err(error) if is_conditional && error.has_status(&[501]) => {
+                self.job.rejects_delete_conditions.store(true, Ordering::Relaxed);
+                return Err(Error::Changed);
+            }
             Err(error) if error.is_invalid_key() => {
                 self.lose(Loss::Keys, format!("not copied: {error}"));
                 return Ok(Outcome::Skipped(Loss::Keys));
@@ -40,7 +52,13 @@ impl KeyJob<'_> {
         let (job, destination) = (self.job, &self.job.destination);
         if plan.deletes_key {
             job.resume_versioning().await?;
-            self.add_marker().await?;
+            if let Outcome::Copied(marker) = self.add_marker(entries.last()).await? {
+                match destination.is_versioned() {
+                    true => self.record_version(&marker),
+                    // A client may write the same object again, which is then no copy.
+                    false => job.record_absence(Subject::Object(self.key)),
+                }
+            }
             job.session.count(|counts| counts.deleted += 1);
             return Ok(());
         }

@@ -3,6 +3,7 @@
 mod compare;
 mod delete;
 mod grants;
+mod ownership;
 mod restore;
 mod visible;
 
@@ -18,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::listing::{Entry, KeyVersions, NULL_VERSION};
 use crate::loss::Loss;
-use crate::plan::{Plan, Policy, plan};
+use crate::plan::{Plan, Policy};
 use crate::transfer::Outcome;
 use grants::DelayedGrants;
 
@@ -173,7 +174,7 @@ impl KeyJob<'_> {
             _ => &[],
         };
         let identities = job.identify(self.key, [source, destination], policy).await?;
-        let mut plan = plan(&identities.slots[0], &identities.slots[1], policy);
+        let (mut plan, spares_versions) = self.plan_key(&identities.slots, destination, policy);
         // Without versioning, a copy destroys the object that it replaces, so the ledger decides and not the times.
         if let (false, [original], [existing]) = (job.destination.is_versioned(), source, destination)
             && plan.pairs.is_empty()
@@ -191,9 +192,14 @@ impl KeyJob<'_> {
         if job.keeps_existing() && restore::changes_live_object(&plan, source, destination) {
             (plan.has_conflict, plan.first_copy) = (true, source.len());
         }
-        let deletes = plan.deletes_key || (plan.deletes_extra && !plan.extra.is_empty());
-        if deletes && !lists.is_fresh {
+        let mut deletes = plan.deletes_key || (plan.deletes_extra && !plan.extra.is_empty());
+        if (deletes || spares_versions) && !lists.is_fresh {
             return Err(Error::Changed);
+        }
+        if let (true, false, [existing]) = (deletes, job.destination.is_versioned(), destination)
+            && !job.may_delete_object(self.version(existing)).await?
+        {
+            (plan.has_conflict, deletes) = (true, false);
         }
         // A stale listing can miss a version that a killed run was still writing, or that the source has deleted.
         if plan.has_conflict && !lists.is_fresh && !identities.is_incomplete {
@@ -217,6 +223,8 @@ impl KeyJob<'_> {
         }
         if plan.has_conflict && identities.is_incomplete {
             self.lose(Loss::CustomerKeys, "not compared: no SSE-C key matches".to_owned());
+        } else if spares_versions {
+            job.conflict(Some(self.key), "versions");
         } else if plan.is_ambiguous {
             let detail = "not copied: the histories have gaps and equal versions, so a copy might be a duplicate";
             self.lose(Loss::Conflicts, detail.to_owned());
@@ -280,7 +288,7 @@ impl KeyJob<'_> {
             let is_last = index + 1 == entries.len();
             let (description, grants) = Box::pin(self.separate_grants(entry, is_last)).await?.unzip();
             let outcome = match entry.is_marker() {
-                true => self.add_marker().await?,
+                true => self.add_marker(None).await?,
                 false => {
                     let modified_ms = (!plan.is_restoration).then_some(entry.modified_ms);
                     job.copy(self.version(entry), description, modified_ms, newest.as_ref())
@@ -299,6 +307,7 @@ impl KeyJob<'_> {
                     return Ok(false);
                 }
             };
+            self.record_version(&copy);
             self.delay_grants(entry, &copy, grants.unwrap_or_default());
             job.session.preview(&job.source.name, self.key, Some(entry));
             job.session.count(|counts| {

@@ -155,6 +155,7 @@ impl Job {
         let attribute = attribute_name(name);
         let subject = self.attribute(comparison.source, &attribute);
         let call = match wanted_etag {
+            None if !self.may_replace(subject, existing_etag) => return Ok(Update::Conflict),
             None => self
                 .destination
                 .call_annotation("DeleteObjectAnnotation", Method::DELETE, version, name),
@@ -185,6 +186,9 @@ impl Job {
         };
         if let Some(error) = self.try_write(call).await? {
             return Ok(Update::Impossible(format!("{name}: {error}")));
+        }
+        if wanted_etag.is_none() {
+            self.record_absence(subject);
         }
         Ok(Update::Done)
     }

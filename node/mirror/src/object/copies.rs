@@ -79,9 +79,24 @@ impl Job {
         };
         let is_replaceable = self.may_replace_content(existing, Some(&attributes))
             || (has_equal_content && self.source.head(source).await?.is_some_and(is_equal));
-        Ok(is_replaceable
-            && self.may_discard_tags(existing, &attributes).await?
-            && self.may_discard_acl(existing, &attributes).await?
-            && self.may_discard_annotations(existing, &attributes).await?)
+        Ok(is_replaceable && self.may_discard_attributes(existing, &attributes).await?)
+    }
+
+    /// Whether the run may delete an object in the destination.
+    pub(crate) async fn may_delete_object(&self, existing: Version<'_>) -> Result<bool> {
+        if self.options().overwrites() {
+            return Ok(true);
+        }
+        let Some(attributes) = self.destination.head(existing).await? else {
+            return Ok(self.may_replace_content(existing, None));
+        };
+        let is_copy = self.may_replace_content(existing, Some(&attributes));
+        Ok(is_copy && self.may_discard_attributes(existing, &attributes).await?)
+    }
+
+    async fn may_discard_attributes(&self, existing: Version<'_>, attributes: &Attributes) -> Result<bool> {
+        Ok(self.may_discard_tags(existing, attributes).await?
+            && self.may_discard_acl(existing, attributes).await?
+            && self.may_discard_annotations(existing, attributes).await?)
     }
 }

@@ -101,6 +101,8 @@ impl Job {
                 let reading = self.source.read(LEGAL_HOLD, Some(comparison.source)).await?;
                 if reading.obstacle().is_some() {
                     return Ok(Update::Unneeded);
+                } else if !self.may_replace(subject, Some(&"ON")) {
+                    return Ok(Update::Conflict);
                 }
                 "OFF"
             }

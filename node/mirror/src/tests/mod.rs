@@ -3,6 +3,7 @@
 mod backups;
 mod conflicts;
 mod contents;
+mod deletions;
 mod disk;
 mod downloads;
 mod faults;
@@ -212,15 +213,15 @@ async fn nothing_is_deleted_or_overwritten_unless_requested() {
 
         let report = mirror(&source.profile, &destination.profile, options()).await;
         assert_eq!(losses(&report), ["conflicts"]);
-        let preview = complete(
-            &source,
-            &destination,
-            with(|options| (options.dry_run, options.delete) = (true, true)),
-        )
-        .await;
+        let forcing = with(|options| (options.delete, options.overwrite) = (true, true));
+        let dry_run = Options {
+            dry_run: true,
+            ..forcing.clone()
+        };
+        let preview = complete(&source, &destination, dry_run).await;
         assert_eq!(destination.contents().await, contents);
 
-        let report = complete(&source, &destination, with(|options| options.delete = true)).await;
+        let report = complete(&source, &destination, forcing).await;
         assert_eq!(report.counts, preview.counts);
         assert_eq!(destination.contents().await, source.contents().await);
     }
@@ -233,7 +234,8 @@ async fn locked_version_that_cannot_be_deleted_is_superseded() {
     complete(&source, &destination, options()).await;
     destination.put("a", &LEGAL_HOLD, "new").await;
     for copied in [1, 0] {
-        let report = complete(&source, &destination, with(|options| options.delete = true)).await;
+        let forcing = with(|options| (options.delete, options.overwrite) = (true, true));
+        let report = complete(&source, &destination, forcing).await;
         assert_eq!(
             (report.counts.versions, destination.text("a", &[]).await.as_str()),
             (copied, "old")
@@ -267,7 +269,7 @@ async fn empty_unreadable_or_identical_source_is_refused() {
     assert_refused(&destination.profile, "are the same").await;
     assert_refused(&destination.behind_proxy(|_, _| Fault::None).await, "are the same").await;
 
-    let allow = with(|options| (options.allow_empty_source, options.delete) = (true, true));
+    let allow = with(|options| (options.allow_empty_source, options.delete, options.overwrite) = (true, true, true));
     assert_eq!(complete(&source, &destination, allow).await.counts.deleted, 1);
 }
 

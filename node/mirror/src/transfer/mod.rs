@@ -28,7 +28,7 @@ use request::{Fallback, WriteRequest};
 use stream::Digests;
 
 /// The errors for a write whose condition does not hold.
-const CONDITION_ERRORS: &[&str] = &["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"];
+pub(crate) const CONDITION_ERRORS: &[&str] = &["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"];
 /// The number of [shapes](WriteRequest::shape) that a job remembers.
 const SHAPES_MAX: usize = 1024;
 
@@ -187,7 +187,7 @@ impl Job {
     }
 
     /// The header that protects an object which a client writes to the destination after it was listed.
-    fn condition(&self, replaces: Option<&Entry>) -> Option<(&'static str, String)> {
+    pub(crate) fn condition(&self, replaces: Option<&Entry>) -> Option<(&'static str, String)> {
         if self.options().overwrites() || self.rejects_conditions.load(Ordering::Relaxed) {
             return None;
         }
