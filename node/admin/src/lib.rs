@@ -54,7 +54,7 @@ pub use api::buckets::configuration::{BucketConfiguration, BucketGrant};
 pub use api::buckets::discard::DiscardVersion;
 pub use api::buckets::documents::{BucketDocuments, ConfirmLifecycle, Documents};
 pub use api::buckets::exposure::Exposure;
-pub use api::buckets::exposure::public_access_blocked_message;
+pub use api::buckets::exposure::{NewPublicAccessBlock, public_access_blocked_message};
 pub use api::buckets::items::{DeleteItems, DeletedItems, ItemCursor};
 pub use api::buckets::purge::{PurgePage, PurgeRequest, not_purgeable_message};
 pub use api::buckets::redundancy::{BucketRedundancy, NewRedundancy, RedundancyPreview};

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use trellis_env::tags::table::{
     BLOCK_MARKS, BLOCK_REFERENCES, CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, ITEM_VALUES, LAYOUTS, TALLIES,
 };
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_spec::block::RefersToBlocks;
@@ -315,7 +316,9 @@ impl Salvage<'_> {
         for (epoch, key, mut cell) in std::mem::take(&mut self.without_settings) {
             let change = live_mut(&mut cell)
                 .and_then(|row| content_addressing_in(row).or_else(|| self.inferred_versioning(row.bucket()?.id)));
-            let settings = change.and_then(|change| Settings::default().changed(&change));
+            // The lost block may have overridden public ACLs, which must not take effect now.
+            let initial = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, None);
+            let settings = initial.changed(&change.unwrap_or_default());
             let text = settings.as_ref().map(encode_settings);
             if let Some(Row::Extended(extended)) = live_mut(&mut cell) {
                 extended.document = text.as_ref().map(|text| Document {

@@ -65,7 +65,6 @@ fn service_for_minio_stops_with_the_lines_to_change() {
             "TRELLIS_PUBLIC_BUCKETS: \"assets\"",
             "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN    # has no effect",
             "trellis:/var/lib/trellis",
-            "set IgnorePublicAcls",
         ] {
             assert!(error.contains(line), "{line} is not in:\n{error}");
         }
@@ -116,11 +115,8 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     let is_valid = |secret: &str| s3.send(&shop(secret), "GET /uploads/note", "").status == 200;
 
     let node = start(&mut command);
-    // The manual's step makes a bucket accept and ignore a public ACL, and leaves public buckets readable.
+    // As in MinIO, these buckets accept and ignore a public ACL, and the public ones are readable.
     for bucket in ["uploads", "assets", "logos"] {
-        let block = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
-        let request = format!("PUT /{bucket}?publicAccessBlock=");
-        assert_eq!(s3.send(&shop("first-secret"), &request, block).status, 200);
         let acl = [("x-amz-acl", "public-read")];
         let request = format!("PUT /{bucket}/note");
         assert_eq!(s3.send_with(&shop("first-secret"), &request, &acl, "hello").status, 200);

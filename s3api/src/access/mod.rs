@@ -18,6 +18,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod actions;
+mod block;
 pub(crate) mod budget;
 mod condition;
 pub(crate) mod facts;
@@ -36,6 +37,7 @@ use std::fmt;
 use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, access};
 use crate::object::Metadata;
 use acl::{ACL, Acl};
+pub use block::PublicAccessBlock;
 use facts::Facts;
 use identity::{AdminAccess, Findings, Identity, SessionFacts};
 use policy::identity::Query;
@@ -74,19 +76,6 @@ pub(crate) enum PolicyRule {
     /// The policy was set by a newer release and cannot be parsed. It could deny anything, so only the owner has
     /// access.
     Unreadable,
-}
-
-/// The public-access block.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct PublicAccessBlock {
-    /// `BlockPublicAcls`: public ACLs cannot be set.
-    pub(crate) block_acls: bool,
-    /// `IgnorePublicAcls`: public grants in ACLs have no effect.
-    pub(crate) ignore_acls: bool,
-    /// `BlockPublicPolicy`: a public policy cannot be set.
-    pub(crate) block_policy: bool,
-    /// `RestrictPublicBuckets`: a public policy applies only to keys that have a grant in the bucket.
-    pub(crate) restrict_buckets: bool,
 }
 
 /// The ownership controls of a bucket, which determine who owns new objects and whether ACLs apply.
@@ -407,49 +396,6 @@ impl Rules {
 
     fn has_public_policy(&self) -> bool {
         matches!(self.policy, PolicyRule::Parsed { is_public: true, .. })
-    }
-}
-
-impl PublicAccessBlock {
-    pub(crate) const ALL: PublicAccessBlock = PublicAccessBlock {
-        block_acls: true,
-        ignore_acls: true,
-        block_policy: true,
-        restrict_buckets: true,
-    };
-
-    /// The four settings, with their names in S3 documents.
-    pub(crate) fn parts(self) -> [(&'static str, bool); 4] {
-        [
-            ("BlockPublicAcls", self.block_acls),
-            ("IgnorePublicAcls", self.ignore_acls),
-            ("BlockPublicPolicy", self.block_policy),
-            ("RestrictPublicBuckets", self.restrict_buckets),
-        ]
-    }
-
-    /// The stored form: the names of the enabled settings.
-    pub(crate) fn to_text(self) -> String {
-        let enabled = self
-            .parts()
-            .into_iter()
-            .filter(|(_, enabled)| *enabled)
-            .map(|(name, _)| name);
-        enabled.collect::<Vec<_>>().join(",")
-    }
-
-    pub(crate) fn parse(text: &str) -> Option<PublicAccessBlock> {
-        let mut block = PublicAccessBlock::default();
-        for name in text.split(',').filter(|name| !name.is_empty()) {
-            match name {
-                "BlockPublicAcls" => block.block_acls = true,
-                "IgnorePublicAcls" => block.ignore_acls = true,
-                "BlockPublicPolicy" => block.block_policy = true,
-                "RestrictPublicBuckets" => block.restrict_buckets = true,
-                _ => return None,
-            }
-        }
-        Some(block)
     }
 }
 

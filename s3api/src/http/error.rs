@@ -83,6 +83,7 @@ codes! {
     InvalidAccessKeyId, FORBIDDEN, "The access key ID that you provided does not exist in our records.";
     InvalidAnnotationName, BAD_REQUEST, "The annotation name you provided is invalid.";
     InvalidArgument, BAD_REQUEST, "The specified argument was not valid.";
+    InvalidBucketAclWithBlockPublicAccessError, BAD_REQUEST, "A new bucket blocks public ACLs. Create it without the ACL, remove the block with DeletePublicAccessBlock, and then use PutBucketAcl.";
     InvalidBucketAclWithObjectOwnership, BAD_REQUEST, "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
     InvalidBucketName, BAD_REQUEST, "The specified bucket is not valid.";
     InvalidBucketState, CONFLICT, "The request is not valid for the current state of the bucket.";

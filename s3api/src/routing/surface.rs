@@ -63,7 +63,8 @@ const CLOSING: &str = "\
 - **Storage classes** are recorded and reported, but all objects are stored in the same way. `GLACIER` and
   `DEEP_ARCHIVE` objects are readable immediately, although `aws s3 cp` and `aws s3 sync` skip them unless you pass
   `--force-glacier-transfer`.
-- **Ownership.** By default, the bucket owner owns every object, and ACLs apply. Listings never show another owner. See
+- **Ownership.** By default, the bucket owner owns every object, and ACLs apply, although a new bucket
+  [rejects public ones](../use/sharing.md#make-individual-objects-public). Listings never show another owner. See
   [Object ownership](../use/policies.md#object-ownership).
 - **Object keys** are stored byte for byte. As on AWS, a listing with control characters needs `encoding-type=url` to be
   readable by every XML parser. The SDKs request this automatically.
@@ -99,7 +100,8 @@ An extension either works, or is rejected with `501 NotImplemented` and a messag
 ## Ceph's S3 tests
 
 `verification/clients/ceph/run` runs the Ceph project's S3 test suite against Trellis, including its 45 tests of STS
-and IAM that need no accounts, session tags or delegated administration.
+and IAM that need no accounts, session tags or delegated administration. It removes the public access block of each bucket
+that an S3 test creates, as it would have to on AWS.
 [failing.txt](../../verification/clients/ceph/failing.txt) lists the tests that fail, grouped by reason. The failing tests
 of policies, ACLs and forms expect behaviour that AWS does not have either:
 

@@ -99,10 +99,8 @@ pub fn object_grantees(metadata: &Metadata) -> BTreeMap<AccessKey, bool> {
     grantees
 }
 
-/// The change that turns all four settings of the public access block on, or removes the block.
-pub fn block_public_access(blocks: bool) -> SettingsChange {
-    SettingsChange::from([(
-        Setting::PublicAccessBlock,
-        blocks.then(|| PublicAccessBlock::ALL.to_text()),
-    )])
+/// The change that replaces the public access block. A block without settings is removed.
+pub fn block_public_access(block: PublicAccessBlock) -> SettingsChange {
+    let text = (block != PublicAccessBlock::NONE).then(|| block.to_text());
+    SettingsChange::from([(Setting::PublicAccessBlock, text)])
 }

@@ -23,7 +23,7 @@ use std::sync::OnceLock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::access::Rules;
+use crate::access::{PublicAccessBlock, Rules};
 use crate::bucket::BucketInfo;
 use crate::object::hex;
 use consistency::Consistency;
@@ -143,6 +143,13 @@ impl Setting {
 }
 
 impl Settings {
+    /// The settings that a store writes together with a new bucket.
+    pub fn for_new_bucket(block: PublicAccessBlock, addressing: Option<consistency::ContentAddressing>) -> Settings {
+        let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
+        let settings = settings.changed(&exposure::block_public_access(block));
+        settings.expect("two small documents are within the size limit")
+    }
+
     /// The document of a setting, if it is set.
     pub fn get(&self, setting: Setting) -> Option<&str> {
         self.documents.get(setting.name()).map(String::as_str)

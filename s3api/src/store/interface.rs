@@ -72,8 +72,9 @@ pub trait ObjectStore: ItemStore + KeyRing + 'static {
     async fn list_buckets(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError>;
 
     /// Creates a bucket that the caller owns. Fails with [`StoreError::BucketAlreadyOwnedByYou`] or
-    /// [`StoreError::BucketAlreadyExists`] if the name is in use. With `addressing`, the bucket has
-    /// [`ContentAddressing::settings`] before its name can be found.
+    /// [`StoreError::BucketAlreadyExists`] if the name is in use. Before its name can be found, the bucket has the
+    /// [block of a new bucket](crate::access::PublicAccessBlock::NEW_BUCKET) and, with `addressing`,
+    /// [`ContentAddressing::settings`].
     async fn create_bucket(
         &self,
         origin: &Origin,

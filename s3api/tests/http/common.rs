@@ -39,6 +39,14 @@ pub(crate) struct Server {
 impl Server {
     /// A server with a bucket named `bucket`.
     pub(crate) async fn start() -> Server {
+        let server = Server::with_new_bucket().await;
+        // Without the block, only the rule under test can reject a public ACL.
+        assert_eq!(server.delete("/bucket?publicAccessBlock").await.status, 204);
+        server
+    }
+
+    /// A server with the bucket `bucket` as it is created, which blocks public ACLs.
+    pub(crate) async fn with_new_bucket() -> Server {
         let server = Server::start_with(S3ServerConfig::default()).await;
         assert_eq!(server.put("/bucket", "").await.status, 200);
         server

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use trellis_cluster::{self as cluster, Coordinator};
 use trellis_config::membership::Hint;
 use trellis_env::boxed;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_spec::layout::Layout;
 use trellis_store::{Arrival, KeyRights};
 
@@ -317,10 +318,13 @@ pub(crate) async fn route(
         }
         (Method::GET, ["v1", "buckets", name, "exposure"]) => exposure::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "public-access-block"]) => {
-            exposure::set_block(context, &bucket(name).await?, true).await
+            exposure::set_block(context, &bucket(name).await?, PublicAccessBlock::ALL).await
         }
         (Method::DELETE, ["v1", "buckets", name, "public-access-block"]) => {
-            exposure::set_block(context, &bucket(name).await?, false).await
+            exposure::set_block(context, &bucket(name).await?, PublicAccessBlock::NONE).await
+        }
+        (Method::POST, ["v1", "buckets", name, "public-access-block", "settings"]) => {
+            exposure::set_partial_block(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "rights"]) => {
             bucket_keys::change_permission(context, actor, &bucket(name).await?, &parse_body(body)?).await

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use trellis_env::boxed;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_store::{KeySummary, RightChange};
 
@@ -32,8 +33,14 @@ pub(crate) async fn route(
         ("GET", ["v1", "buckets", name]) => buckets::show(context, &owned(name).await?).await,
         ("GET", ["v1", "buckets", name, "configuration"]) => configuration::show(context, &owned(name).await?).await,
         ("GET", ["v1", "buckets", name, "exposure"]) => exposure::show(context, &owned(name).await?).await,
-        ("POST" | "DELETE", ["v1", "buckets", name, "public-access-block"]) => {
-            exposure::set_block(context, &owned(name).await?, method == Method::POST).await
+        ("POST", ["v1", "buckets", name, "public-access-block"]) => {
+            exposure::set_block(context, &owned(name).await?, PublicAccessBlock::ALL).await
+        }
+        ("DELETE", ["v1", "buckets", name, "public-access-block"]) => {
+            exposure::set_block(context, &owned(name).await?, PublicAccessBlock::NONE).await
+        }
+        ("POST", ["v1", "buckets", name, "public-access-block", "settings"]) => {
+            exposure::set_partial_block(context, &owned(name).await?, parse_body(body)?).await
         }
         ("POST", ["v1", "buckets", name, "consistency"]) => {
             consistency::set(context, &owned(name).await?, parse_body(body)?).await

@@ -116,8 +116,6 @@ impl Service {
         text += &format!("-     - VOLUME:{}\n", drive.unwrap_or(Path::new("/data")).display());
         text += "+     - trellis:/var/lib/trellis    # a new, empty volume; also add it to the top-level volumes\n";
         text += "-   healthcheck: ...    # the image has its own, and contains neither curl nor mc\n";
-        text += "\nUnlike in MinIO, an upload with the ACL public-read publishes the object. Before you start your \
-                 applications, set IgnorePublicAcls on each bucket (docs/deploy/containers.md).\n";
         if let Some(data) = data {
             text += &format!(
                 "\n{} holds the data of MinIO, which Trellis cannot read. Keep that volume, run MinIO next to Trellis, \

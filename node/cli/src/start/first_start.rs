@@ -13,6 +13,7 @@ use trellis_cluster::folder::read_name;
 use trellis_config::variables::{ACCESS_KEY_ID, BUCKETS, PUBLIC_BUCKETS, SECRET_ACCESS_KEY, Variables, invalid, items};
 use trellis_config::{Config, ConfigError};
 use trellis_env::{Env, audit, boxed};
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
@@ -201,7 +202,9 @@ impl FirstStart {
             if store.entry(CREATED_BUCKETS, bucket.as_str()).await?.is_some() {
                 continue;
             }
-            match store.create_bucket(&origin, bucket, None).await {
+            // Applications that come from MinIO's image send public ACLs, and expect private objects.
+            let block = PublicAccessBlock::IGNORE_ACLS;
+            match store.buckets.new_bucket(&origin, bucket, block, None).await {
                 Ok(_) => {
                     let details = json!({ "bucket": bucket.as_str(), "owner": owner.as_str() });
                     audit::automatic(BUCKETS, "create a bucket", details);

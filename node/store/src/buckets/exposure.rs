@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::exposure::{block_public_access, has_public_acl, object_grantees};
@@ -96,8 +97,8 @@ impl Buckets {
         Ok(PublicObjects::None)
     }
 
-    /// Turns all settings of a bucket's public access block on or off.
-    pub async fn block_public_access(&self, bucket: &BucketInfo, is_blocked: bool) -> Result<(), StoreError> {
-        self.set(bucket, &block_public_access(is_blocked)).await
+    /// Replaces a bucket's public access block.
+    pub async fn block_public_access(&self, bucket: &BucketInfo, block: PublicAccessBlock) -> Result<(), StoreError> {
+        self.set(bucket, &block_public_access(block)).await
     }
 }

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use trellis_cluster::{Coordinator, Swapped, Target};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{Access, AccessKey, BucketId as InfoId, BucketInfo, BucketName, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::Timestamp;
@@ -191,15 +192,16 @@ impl Buckets {
         self.credentials.evict_bucket(InfoId(id.0));
     }
 
-    /// Creates a bucket: its row first, its name last.
+    /// Creates a bucket: its row first, with the public access block, and its name last.
     #[boxed]
-    pub(crate) async fn new_bucket(
+    pub async fn new_bucket(
         &self,
         origin: &Origin,
         name: &BucketName,
+        block: PublicAccessBlock,
         addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
-        let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
+        let settings = Settings::for_new_bucket(block, addressing);
         let stored = self
             .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)
             .await?;

@@ -140,7 +140,9 @@ pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey
         return Ok(());
     }
     if rules.block.block_acls && acl.is_public() {
-        let text = "Public access control lists are blocked by the BlockPublicAcls setting of the bucket.";
+        let text = "The BlockPublicAcls setting of the bucket rejects public ACLs. To accept such uploads and keep them \
+                    private, set only IgnorePublicAcls with PutPublicAccessBlock. To publish them, remove the block with \
+                    DeletePublicAccessBlock.";
         return Err(S3Error::with(Code::AccessDenied, text));
     }
     for grant in &acl.grants {

@@ -12,7 +12,7 @@ use crate::access::actions::LIST_BUCKETS;
 use crate::access::identity::{Context, Identity};
 use crate::access::{Ownership, Rules};
 use crate::auth::region;
-use crate::bucket::{AccessKey, Action, BucketCreation, BucketInfo};
+use crate::bucket::{AccessKey, Action, BucketCreation, BucketInfo, BucketName};
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
@@ -158,6 +158,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
             require_global(&request, action, name.as_str(), true)?;
         }
     }
+    reject_public_acl(server, &request.headers, &name).await?;
     let created = server.store.create_bucket(&origin, &name, addressing).await;
     let is_new = created.is_ok();
     let bucket = match created {
@@ -178,6 +179,19 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
     }
     let response = S3Response::empty(StatusCode::OK).header(LOCATION, format!("/{name}"));
     Ok(content_addressing::with_header(response, addressing))
+}
+
+/// Rejects a public ACL for a new bucket, whose block would ignore it. An existing bucket decides by its own settings,
+/// because clients such as rclone send CreateBucket with their ACL before each upload.
+async fn reject_public_acl(server: &ServerState, headers: &HeaderMap, name: &BucketName) -> Result<(), S3Error> {
+    if !acl::parse_headers(headers)?.is_some_and(|acl| acl.is_public()) {
+        return Ok(());
+    }
+    match server.store.bucket(name).await {
+        Ok(_) => Ok(()),
+        Err(StoreError::NoSuchBucket) => Err(Code::InvalidBucketAclWithBlockPublicAccessError.into()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The error for a bucket that the key cannot create. It is `default`, unless the key may write to the bucket: clients

@@ -160,10 +160,7 @@ pub(super) fn adapt_creation(request: &mut S3Request) -> Option<Dialect> {
 /// Adds the mode, and the settings that disable ACLs, to the settings of a new bucket.
 fn add_initial_settings(dialect: Dialect, settings: &mut SettingsChange) {
     let tags = with_default_mode(tags_in(settings), Some(dialect.name()));
-    let block = PublicAccessBlock {
-        ignore_acls: true,
-        ..PublicAccessBlock::default()
-    };
+    let block = PublicAccessBlock::IGNORE_ACLS;
     let ownership = Ownership::BucketOwnerEnforced.name().to_owned();
     settings.insert(Setting::Tagging, Some(tags.encode()));
     settings.insert(Setting::PublicAccessBlock, Some(block.to_text()));

@@ -81,7 +81,13 @@ async fn settings(fixture: Fixture<'_>) -> CaseResult {
         check_ok("read the settings", fixture.store.settings(&fixture.bucket).await)
     };
     let initial = check_ok("read the settings", fixture.store.settings(&fixture.bucket).await)?;
-    check_eq("nothing is set", initial.is_empty(), true)?;
+    check_eq(
+        "the block of a new bucket",
+        initial.get(Setting::PublicAccessBlock),
+        Some("BlockPublicAcls,IgnorePublicAcls"),
+    )?;
+    let unblocked = change(&[(Setting::PublicAccessBlock, None)]).await?;
+    check_eq("nothing else is set", unblocked.is_empty(), true)?;
     let long = "x".repeat(100_000);
     let current = change(&[(Setting::Policy, Some(&long)), (Setting::Cors, Some("\u{fc}"))]).await?;
     check_eq("a long setting", current.get(Setting::Policy), Some(long.as_str()))?;

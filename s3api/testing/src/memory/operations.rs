@@ -6,6 +6,7 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::access::identity::{Attached, Identity, Signer};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Delegation};
@@ -120,9 +121,8 @@ impl ObjectStore for MemoryStore {
     ) -> Result<BucketInfo, StoreError> {
         let mut state = self.state();
         let bucket = state.create_bucket(origin, name, now())?;
-        if let Some(addressing) = addressing {
-            state.bucket_mut(&bucket)?.settings = Arc::new(addressing.settings());
-        }
+        let settings = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, addressing);
+        state.bucket_mut(&bucket)?.settings = Arc::new(settings);
         Ok(bucket)
     }
 

@@ -6,6 +6,63 @@ use crate::common::{GUEST, KEY, Request, Server};
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 #[tokio::test]
+async fn new_bucket_rejects_public_acls_and_names_both_remedies() {
+    let server = Server::with_new_bucket().await;
+    let block = "/bucket?publicAccessBlock";
+    with_acl("PUT", "/bucket/key", "private")
+        .send(&server)
+        .await
+        .expect(200, "");
+    let everyone = format!("uri=\"{ALL_USERS}\"");
+    for request in [
+        with_acl("PUT", "/bucket/key", "public-read"),
+        with_acl("PUT", "/bucket/key", "authenticated-read"),
+        with_acl("PUT", "/bucket/key?acl", "public-read").body(""),
+        with_acl("PUT", "/bucket?acl", "public-read").body(""),
+        with_acl("POST", "/bucket/key?uploads", "public-read").body(""),
+        Request::new("PUT", "/bucket/key").header("x-amz-grant-read", &everyone),
+    ] {
+        let response = request.send(&server).await;
+        let message = response.text();
+        response.expect(403, "AccessDenied");
+        for remedy in ["only IgnorePublicAcls", "DeletePublicAccessBlock"] {
+            assert!(message.contains(remedy), "{message}");
+        }
+    }
+
+    let ignoring = xml(
+        "PublicAccessBlockConfiguration",
+        "<IgnorePublicAcls>true</IgnorePublicAcls>",
+    );
+    server.put(block, ignoring).await.expect(200, "");
+    with_acl("PUT", "/bucket/key", "public-read")
+        .send(&server)
+        .await
+        .expect(200, "");
+    anonymous(&server, "GET", "/bucket/key")
+        .await
+        .expect(403, "AccessDenied");
+    server.delete(block).await.expect(204, "");
+    anonymous(&server, "GET", "/bucket/key").await.expect(200, "");
+
+    // Creating the bucket again does not bring the block back.
+    server.put("/bucket", "").await.expect(200, "");
+    anonymous(&server, "GET", "/bucket/key").await.expect(200, "");
+}
+
+#[tokio::test]
+async fn bucket_is_not_created_with_a_public_acl() {
+    let server = Server::start().await;
+    let create = |acl| with_acl("PUT", "/new", acl).body("");
+    for acl in ["public-read", "public-read-write", "authenticated-read"] {
+        let response = create(acl).send(&server).await;
+        response.expect(400, "InvalidBucketAclWithBlockPublicAccessError");
+        server.get("/new").await.expect(404, "NoSuchBucket");
+    }
+    create("private").send(&server).await.expect(200, "");
+}
+
+#[tokio::test]
 async fn object_acl_publishes_only_that_object() {
     let server = Server::start().await;
     with_acl("PUT", "/bucket/public", "public-read")
@@ -159,6 +216,8 @@ async fn grants_are_accepted_in_headers_and_documents() {
 #[tokio::test]
 async fn bucket_acl_is_independent_of_object_acls() {
     let server = Server::start().await;
+    server.put("/public", "").await.expect(200, "");
+    server.delete("/public?publicAccessBlock").await.expect(204, "");
     with_acl("PUT", "/public", "public-read")
         .body("")
         .send(&server)

@@ -213,15 +213,20 @@ async fn imported_key_creates_buckets_without_acls_and_leaves_existing_ones_unch
     let mut identity = with_policies(KEY, &statements);
     identity.policies[0].policy = Some(Arc::new(IdentityPolicy::parse(&policy.to_string()).unwrap()));
     set_identity(&server, identity);
-    for (request, bucket, status) in [
-        (put("/new", "x-amz-acl", "public-read"), "new", 200),
-        (put("/plain", "x-amz-object-ownership", "ObjectWriter"), "plain", 404),
-        (Request::new("PUT", "/bucket"), "bucket", 404),
+    let plain = put("/plain", "x-amz-object-ownership", "ObjectWriter");
+    for (request, bucket, tagging_status, rejects_acls) in [
+        (put("/new", "x-amz-acl", "public-read"), "new", 200, Some("false")),
+        (plain, "plain", 404, Some("true")),
+        (Request::new("PUT", "/bucket"), "bucket", 404, None),
     ] {
         request.send(&server).await.expect(200, "");
-        for setting in ["tagging", "publicAccessBlock"] {
-            assert_eq!(server.get(&format!("/{bucket}?{setting}")).await.status, status);
-        }
+        assert_eq!(server.get(&format!("/{bucket}?tagging")).await.status, tagging_status);
+        let block = server.get(&format!("/{bucket}?publicAccessBlock")).await;
+        assert_eq!(block.element("BlockPublicAcls").as_deref(), rejects_acls);
+        assert_eq!(
+            block.element("IgnorePublicAcls").as_deref(),
+            rejects_acls.and(Some("true"))
+        );
     }
     assert!(
         server

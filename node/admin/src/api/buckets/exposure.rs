@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
 use trellis_s3api::settings::exposure::{PublicThrough, blocks_public_access, honors_public_acls, public_through};
 use trellis_store::{PublicObjects, RightChange};
@@ -22,6 +23,15 @@ pub struct Exposure {
     pub public_object: Option<String>,
     /// Whether the search for such an object timed out.
     pub search_timed_out: bool,
+}
+
+/// A request to replace the public access block of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewPublicAccessBlock {
+    /// The settings to enable, such as `IgnorePublicAcls`. The others are disabled.
+    pub settings: Vec<String>,
 }
 
 impl Exposure {
@@ -94,10 +104,25 @@ pub(crate) async fn change_permission(
     Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
 }
 
-/// Turns all settings of the public access block on or off.
-pub(crate) async fn set_block(context: &AdminContext, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, AdminError> {
-    context.buckets().block_public_access(bucket, blocks).await?;
+/// Replaces the public access block.
+pub(crate) async fn set_block(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    block: PublicAccessBlock,
+) -> Result<Bytes, AdminError> {
+    context.buckets().block_public_access(bucket, block).await?;
     Ok(to_json(&buckets::describe(context, bucket).await?))
+}
+
+/// Replaces the public access block with one that has the requested settings.
+pub(crate) async fn set_partial_block(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    request: NewPublicAccessBlock,
+) -> Result<Bytes, AdminError> {
+    let block = PublicAccessBlock::from_names(&request.settings);
+    let block = block.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    set_block(context, bucket, block).await
 }
 
 async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {

@@ -20,6 +20,7 @@ use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::ObjectCounts;
 use trellis_env::CollectTree;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{Access, AccessKey, BucketId, BucketInfo, BucketName, EVERYONE, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -225,7 +226,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
         allow_delete: request.allow_delete,
     });
     let created = store.create_bucket(&origin, &name, addressing).await?;
-    let settings = addressing.map(|addressing| addressing.settings()).unwrap_or_default();
+    let settings = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, addressing);
     Ok(to_json(&summary(created, &settings, &KeyNames::new(keys.iter()))))
 }
 

@@ -23,6 +23,7 @@ use crate::api::access::key_policies::{AccessCheck, AccessDecision, AttachmentCh
 use crate::api::access::me::Profile;
 use crate::api::access::permissions::{BucketAccess, KeyPermission};
 use crate::api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
+use crate::api::buckets::exposure::NewPublicAccessBlock;
 use crate::api::buckets::search::{SearchRequest, SearchResults};
 use crate::api::operations::backups::{BackupReport, CompleteRun, MaintenanceResult, NewRun};
 use crate::api::operations::clock::ConfirmedDate;
@@ -254,6 +255,11 @@ post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy/preview", "Preview a 
             "/v1/buckets/{bucket}/public-access-block",
             "Remove the public access block",
         ),
+        post::<BucketSummary>(
+            "/v1/buckets/{bucket}/public-access-block/settings",
+            "Replace the public access block with the listed settings",
+        )
+        .body::<NewPublicAccessBlock>(),
         post::<KeySecret>("/v1/buckets/{bucket}/keys", "Create a key for one bucket").body::<NewBucketKey>(),
         delete::<()>(
             "/v1/buckets/{bucket}/keys/{key}",

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::access::identity::{Attached, Signer};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName, Delegation};
@@ -80,7 +81,8 @@ impl ObjectStore for ClusterStore {
         name: &BucketName,
         addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
-        self.buckets.new_bucket(origin, name, addressing).await
+        let block = PublicAccessBlock::NEW_BUCKET;
+        self.buckets.new_bucket(origin, name, block, addressing).await
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trellis_cluster::{decode_settings, encode_settings};
 use trellis_env::tags::table::INLINE_BODIES;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Settings;
@@ -64,6 +65,7 @@ fn salvage_keeps_content_addressing_when_settings_are_lost() {
         let request = cluster.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
         assert_eq!(request.await.lost, ["the settings of bucket blobs"]);
         let settings = cluster.nodes[0].store.buckets.settings_uncached(&bucket).await.unwrap();
-        assert_eq!(*settings, DELETABLE.settings());
+        let initial = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, Some(DELETABLE));
+        assert_eq!(*settings, initial);
     });
 }

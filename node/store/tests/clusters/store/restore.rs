@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use trellis_env::simulation::Simulation;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::body::Body;
 use trellis_s3api::encryption::{Method, Scheme};
 use trellis_s3api::error::StoreError;
@@ -334,7 +335,11 @@ fn public_version_is_not_restored_while_public_acls_are_blocked() {
         cluster.put_body("a", public, Body::from_bytes("old")).await;
         let request = cluster.restore_point().await;
         cluster.put("a", b"new").await.unwrap();
-        let block = cluster.stores[2].change_settings(&cluster.origin, &cluster.bucket, block_public_access(true));
+        let block = cluster.stores[2].change_settings(
+            &cluster.origin,
+            &cluster.bucket,
+            block_public_access(PublicAccessBlock::ALL),
+        );
         block.await.unwrap();
 
         let restored = cluster.restore_all(&request).await;

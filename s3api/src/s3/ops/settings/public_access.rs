@@ -48,13 +48,7 @@ pub(crate) async fn handle(
                 .document(&request.headers, server.config.xml_max_bytes)
                 .await?;
             let requested = xml::read(&document, &CONFIGURATION)?;
-            let is_on = |name| requested.boolean(name) == Some(true);
-            let block = PublicAccessBlock {
-                block_acls: is_on("BlockPublicAcls"),
-                ignore_acls: is_on("IgnorePublicAcls"),
-                block_policy: is_on("BlockPublicPolicy"),
-                restrict_buckets: is_on("RestrictPublicBuckets"),
-            };
+            let block = PublicAccessBlock::from_fn(|name| requested.boolean(name) == Some(true));
             (Some(block.to_text()), StatusCode::OK)
         }
         _ => (None, StatusCode::NO_CONTENT),

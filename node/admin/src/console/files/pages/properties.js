@@ -40,7 +40,8 @@ export function AccessControl({ bucket, configuration: { acl, ownership, public_
     ["Object ownership", ownership ?? "default"],
     ["Public access block", block.join(", ") || "off"],
   ];
-  return html`<${SettingCard} title="ACL and ownership" isInUse=${acl.length > 0 || ownership !== null || block.length > 0}>
+  const hasOwnBlock = block.length > 0 && block.join() !== "BlockPublicAcls,IgnorePublicAcls";
+  return html`<${SettingCard} title="ACL and ownership" isInUse=${acl.length > 0 || ownership !== null || hasOwnBlock}>
     <p class="hint">
       The owner sets these with an S3 client. <a href="#/buckets/${bucket}/sharing">Change permissions or block public access</a>
     </p>

@@ -314,8 +314,8 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
         let object = ObjectAddress::current(&bucket, &name);
         disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
-        let settings = disaster.store().buckets.settings_uncached(&bucket).await;
-        assert!(settings.unwrap().is_empty());
+        let settings = disaster.store().buckets.settings_uncached(&bucket).await.unwrap();
+        assert_eq!(Vec::from_iter(settings.names()), ["public-access-block"]);
 
         disaster.reconcile().await;
         assert_eq!(disaster.get("a").await.unwrap(), b"locked");
