@@ -4,6 +4,7 @@ use std::fmt;
 
 use trellis_admin::NewRight;
 use trellis_admin::layout::{Change, Role};
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_store::RightChange;
@@ -37,7 +38,12 @@ impl fmt::Display for Edit {
             Edit::SaveSecret(id, _) => write!(f, "~ key {id}, generated secret"),
             Edit::Key(edit) => write!(f, "{edit}"),
             Edit::BlockPublicAccess(bucket, block) => {
-                write!(f, "~ bucket {bucket}: blocks public access: {}", yes_or_no(*block))
+                let settings = match *block {
+                    PublicAccessBlock::ALL => "yes".to_owned(),
+                    PublicAccessBlock::NONE => "no".to_owned(),
+                    _ => format!("only {}", block.names().join(", ")),
+                };
+                write!(f, "~ bucket {bucket}: blocks public access: {settings}")
             }
             Edit::Policy(edit) => write!(f, "{edit}"),
             Edit::CreateBucket(new) => {

@@ -11,6 +11,7 @@ use trellis_admin::{BucketRedundancy, RetentionMode};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 use trellis_env::text;
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::settings::consistency::ReadMode;
 
 use super::federation::{DeclaredProvider, DeclaredRole};
@@ -164,8 +165,9 @@ pub(super) struct DeclaredBucket {
     pub(super) write: Option<Vec<String>>,
     /// Whether anonymous users can read the objects.
     pub(super) public: Option<bool>,
-    /// Whether all four settings of Block Public Access are on.
-    pub(super) block_public_access: Option<bool>,
+    /// The complete public access block, if specified.
+    #[serde(default, deserialize_with = "super::block::deserialize")]
+    pub(super) block_public_access: Option<PublicAccessBlock>,
     /// The complete quota, if specified. An empty table removes the quota.
     pub(super) quota: Option<DeclaredQuota>,
     /// Aliases to add. Existing aliases are never removed.

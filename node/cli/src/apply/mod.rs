@@ -2,6 +2,7 @@
 //!
 //! The command reads the current state, plans and validates all edits, and only then executes them.
 
+mod block;
 mod consistency;
 pub(crate) mod deleted_keys;
 mod diff;
@@ -171,6 +172,7 @@ async fn read_current_state(
         buckets: buckets.into_iter().map(|bucket| bucket.summary).collect(),
         layout: node.get("/v1/layout").await?,
         exposure: BTreeMap::new(),
+        blocks: BTreeMap::new(),
         versioning: BTreeMap::new(),
         documents: BTreeMap::new(),
         imports: BTreeMap::new(),
@@ -192,6 +194,10 @@ async fn read_current_state(
         if inputs.documents.contains_key(&bucket.name) {
             let documents = node.get(&format!("/v1/buckets/{}/documents", bucket.name)).await?;
             current.documents.insert(bucket.name.clone(), documents);
+        }
+        if bucket.block_public_access.is_some() {
+            let settings = block::read(node, &bucket.name).await?;
+            current.blocks.insert(bucket.name.clone(), settings);
         }
         if bucket.public == Some(false) {
             let exposure = node.get(&format!("/v1/buckets/{}/exposure", bucket.name)).await?;
@@ -275,13 +281,7 @@ impl Executor<'_> {
             }
             Edit::SaveSecret(id, secret) => self.save_secret(id.clone(), id, &secret.0)?,
             Edit::Key(edit) => edit.execute(node).await?,
-            Edit::BlockPublicAccess(bucket, block) => {
-                let path = format!("/v1/buckets/{bucket}/public-access-block");
-                let _: Value = match block {
-                    true => node.post(&path, &()).await?,
-                    false => node.delete_for(&path).await?,
-                };
-            }
+            Edit::BlockPublicAccess(bucket, settings) => block::write(node, bucket, *settings).await?,
             Edit::ImportKey(id, secret, key) => {
                 let (id, secret, key) = (id.clone(), secret.0.clone(), key.clone());
                 let _: Value = node

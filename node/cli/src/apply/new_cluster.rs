@@ -5,9 +5,11 @@
 
 use serde_json::Value;
 use trellis_admin::{BucketRedundancy, BucketReport, BucketSummary, Client, ClientError, KeyRename};
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
 use trellis_store::KeySummary;
 
+use super::block;
 use super::file::{DeclaredKey, DeclaredState};
 use super::plan::CurrentState;
 use crate::backup::keys::{is_empty, is_first_key, unused_name};
@@ -46,6 +48,7 @@ impl Preparation {
             preparation.is_new_cluster = true;
             for bucket in current.buckets.extract_if(.., |bucket| is_declared(declared, bucket)) {
                 current.exposure.remove(&bucket.name);
+                current.blocks.remove(&bucket.name);
                 current.versioning.remove(&bucket.name);
                 current.documents.remove(&bucket.name);
                 preparation.buckets.push(bucket.name);
@@ -120,19 +123,23 @@ async fn is_new_cluster(
             return Ok(false);
         }
         let report: BucketReport = node.get(&format!("/v1/buckets/{}", bucket.name)).await?;
-        if !is_untouched(&report) {
+        if !is_untouched(&report, block::read(node, &bucket.name).await?) {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-/// Whether a bucket is empty, and has only the settings that variables can give it.
-fn is_untouched(report: &BucketReport) -> bool {
+/// Whether a bucket is empty, and has only the settings that its creation and variables can give it.
+fn is_untouched(report: &BucketReport, block: PublicAccessBlock) -> bool {
     let bucket = &report.summary;
     is_empty(bucket)
         && report.counts.is_some_and(|counts| counts.items == 0)
-        && report.settings.iter().all(|name| name == "cors")
+        && report
+            .settings
+            .iter()
+            .all(|name| name == "cors" || name == "public-access-block")
+        && PublicAccessBlock::NEW_BUCKET.includes(block)
         && report.redundancy != BucketRedundancy::Coded
         && report.bucket_keys.is_empty()
         && bucket.aliases.is_empty()

@@ -10,6 +10,7 @@ use trellis_admin::{
     NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, alias_name, bucket_name, find_nodes, matching_keys,
     public_access_blocked_message,
 };
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{EVERYONE, Secret};
 use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::settings::exposure::PublicThrough;
@@ -22,7 +23,7 @@ use super::inputs::Inputs;
 use super::key_state::{self, CurrentKeys, KeyEdit};
 use super::policies::{self, CurrentPolicies, PolicyEdit};
 use super::versioning::{self, VersioningEdit};
-use super::{consistency, documents, keys, shares};
+use super::{block, consistency, documents, keys, shares};
 
 /// The current state of a cluster.
 #[derive(Debug, Clone)]
@@ -34,6 +35,8 @@ pub(super) struct CurrentState {
     pub(super) layout: LayoutReport,
     /// The causes of public access in each existing bucket that is to be private, by name.
     pub(super) exposure: BTreeMap<String, Exposure>,
+    /// The public access block of each existing bucket for which the file declares one, by name.
+    pub(super) blocks: BTreeMap<String, PublicAccessBlock>,
     /// The state of each existing bucket whose versioning or Object Lock the file specifies, by name.
     pub(super) versioning: BTreeMap<String, BucketVersioning>,
     /// The stored documents of each existing bucket for which the file declares one, by name.
@@ -59,7 +62,7 @@ pub(super) enum Edit {
     Federation(Box<FederationEdit>),
     CreateBucket(NewBucket),
     ChangePermission(String, NewRight),
-    BlockPublicAccess(String, bool),
+    BlockPublicAccess(String, PublicAccessBlock),
     SetQuota(String, Quota),
     SetConsistency(String, Consistency),
     AddAlias(String, NewAlias),
@@ -244,10 +247,11 @@ fn public_step(
     current: &CurrentState,
 ) -> Result<Option<RightChange>, PlanError> {
     let has_permission = existing.is_some_and(|existing| existing.public_through.contains(&PublicThrough::Permission));
+    let declares_restriction = bucket.block_public_access.is_some_and(|block| block.restrict_buckets);
     match bucket.public {
         None => Ok(None),
-        Some(true) if bucket.block_public_access == Some(true) => Err(rejected(format!(
-            "bucket {} cannot have both `public` and `block_public_access`; remove one of them",
+        Some(true) if declares_restriction => Err(rejected(format!(
+            "bucket {} cannot have both `public` and a `block_public_access` with RestrictPublicBuckets; remove one of them",
             bucket.name
         ))),
         Some(true) if existing.is_some_and(|existing| existing.blocks_public_access) => {
@@ -380,8 +384,7 @@ fn plan_bucket(
         steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
     }
     // The block comes last, because it rejects a public policy.
-    let is_blocked = existing.is_some_and(|existing| existing.blocks_public_access);
-    let block = bucket.block_public_access.filter(|block| *block != is_blocked);
+    let block = block::plan(bucket, current).map_err(in_bucket)?;
     steps.extend(block.map(|block| Edit::BlockPublicAccess(name.clone(), block)));
     if existing.is_none() {
         let create = Edit::CreateBucket(NewBucket {

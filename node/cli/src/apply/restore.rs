@@ -154,6 +154,7 @@ impl Declaration {
             false => Preparation::default(),
         };
         let mut steps = self.plan(&current)?;
+        steps.retain(|step| !weakens_block(step, &current, journal));
         let needs_overwrite =
             !overwrites && !preparation.is_new_cluster && self.needs_overwrite(&steps, &current, journal);
         let mut conflicts = Vec::new();
@@ -231,7 +232,8 @@ fn part_for(stage: Stage, mut declared: DeclaredState, covers: impl Fn(&str, &st
     for bucket in &mut declared.bucket {
         if stage == Stage::BeforeObjects {
             // The restore sets the block itself, before the objects and in a form that accepts their ACLs.
-            if bucket.block_public_access.take() == Some(true) {
+            let block = bucket.block_public_access.take();
+            if block.is_some_and(|block| block.restrict_buckets) {
                 bucket.website = None;
             }
             // Each old version is current for a moment, and must not be public then.
@@ -263,6 +265,19 @@ async fn end_sessions(step: &Edit, node: &mut Client) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether a step disables a setting in the public access block of a bucket that the restore has not created. That could
+/// publish objects that the snapshot does not have.
+fn weakens_block(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
+    let Edit::BlockPublicAccess(name, block) = step else {
+        return false;
+    };
+    let is_weaker = current
+        .blocks
+        .get(name)
+        .is_some_and(|existing| !block.includes(*existing));
+    is_weaker && !journal.contains(Mark::Created(name))
+}
+
 /// Whether a step completes a bucket that the restore has created, or adds a missing setting to another one.
 fn only_adds(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
     if let Edit::SetQuota(name, _) = step {
@@ -278,7 +293,7 @@ fn only_adds(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
             return true;
         }
     }
-    matches!(step, Edit::BlockPublicAccess(_, true))
+    matches!(step, Edit::BlockPublicAccess(..))
         || step.bucket().is_some_and(|name| journal.contains(Mark::Created(name)))
 }
 

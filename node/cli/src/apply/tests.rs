@@ -98,6 +98,7 @@ fn empty_cluster() -> CurrentState {
         coded_buckets: Default::default(),
         layout,
         exposure: BTreeMap::new(),
+        blocks: BTreeMap::new(),
         versioning: BTreeMap::new(),
         documents: BTreeMap::new(),
         imports: BTreeMap::new(),

@@ -60,7 +60,13 @@ pub(super) async fn add(
             .contains(&PublicThrough::Permission)
             .then_some(true),
     );
-    table.set("block_public_access", bucket.blocks_public_access.then_some(true));
+    // Even an absent block is stated, because a new bucket would otherwise get the default one.
+    let block = match configuration.public_access_block.len() {
+        0 => json!(false),
+        BLOCK_SETTINGS => json!(true),
+        _ => json!(configuration.public_access_block),
+    };
+    table.set("block_public_access", block);
     table.set("aliases", (!bucket.aliases.is_empty()).then(|| bucket.aliases.clone()));
     let (objects, bytes) = (
         bucket.quota.objects,
@@ -101,7 +107,7 @@ pub(super) async fn add(
     if stored.lifecycle_paused {
         omit("the lifecycle rules are omitted, because they are paused after a forced layout".to_owned());
     }
-    let settings = other_settings(bucket, &configuration);
+    let settings = other_settings(&configuration);
     if !settings.is_empty() {
         omit(format!(
             "`trellis mirror` copies these settings, which are omitted: {}",
@@ -142,8 +148,7 @@ fn consistency(modes: &Consistency) -> Value {
 }
 
 /// The names of the configured settings that `trellis apply` cannot declare.
-fn other_settings(bucket: &BucketSummary, configuration: &BucketConfiguration) -> Vec<&'static str> {
-    let complete_block = if bucket.blocks_public_access { BLOCK_SETTINGS } else { 0 };
+fn other_settings(configuration: &BucketConfiguration) -> Vec<&'static str> {
     let settings = [
         ("ACL", !configuration.acl.is_empty()),
         (
@@ -152,10 +157,6 @@ fn other_settings(bucket: &BucketSummary, configuration: &BucketConfiguration) -
         ),
         ("event notifications", configuration.notification.is_some()),
         ("object ownership", configuration.ownership.is_some()),
-        (
-            "partial public access block",
-            configuration.public_access_block.len() != complete_block,
-        ),
         ("tags", !configuration.tags.is_empty()),
     ];
     settings

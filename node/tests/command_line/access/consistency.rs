@@ -54,7 +54,10 @@ fn read_mode_options_change_only_their_own_settings() {
         );
         assert_eq!(node.json("bucket show photos")["consistency"], expected, "{options}");
     }
-    assert_eq!(node.json("bucket show photos")["settings"], json!([]));
+    assert_eq!(
+        node.json("bucket show photos")["settings"],
+        json!(["public-access-block"])
+    );
 
     assert!(
         node.error("bucket consistency photos --offline 1h")

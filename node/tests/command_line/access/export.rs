@@ -67,6 +67,7 @@ block_public_access = true
 name = "blobs"
 owner = "app"
 content_addressed = true
+block_public_access = ["IgnorePublicAcls", "BlockPublicPolicy"]
 quota.bytes = "0B"
 "#;
 
@@ -99,6 +100,7 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
     new.delete_first_key();
     fs::write(old.home.path().join("token"), "bearer-token").unwrap();
     old.run(&old.apply_command(FILE));
+    old.allow_public_acls("photos");
     let child = old.bucket_key(&old.owner, "app");
     let independent = old.bucket_key(&old.token("buckets"), "app");
     old.run("token delete buckets");
@@ -146,6 +148,7 @@ fn export_names_what_it_omits_and_revives_no_access() {
     let policy = r#"{"Statement": {"Effect": "Allow", "Principal": {"AWS": "former"}, "Action": "s3:*",
         "Resource": "arn:aws:s3:::photos/*"}}"#;
     old.as_owner("PUT /photos?policy", &[], policy);
+    old.allow_public_acls("photos");
     old.as_owner("PUT /photos?acl", &[("x-amz-acl", "public-read")], "");
     old.run("role create helper --trust-key former");
     old.run("key delete former");

@@ -11,6 +11,7 @@ fn disabled_owner_is_rejected_on_every_port_and_keeps_its_bucket() {
     let node = Node::start();
     let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
     let child = node.bucket_key(&node.owner, "app");
+    node.allow_public_acls("photos");
     node.as_owner("PUT /photos/public", &[("x-amz-acl", "public-read")], "content");
     let statuses = |caller: &Caller| {
         [
@@ -165,6 +166,7 @@ fn operator_deletes_all_items_and_keeps_the_objects() {
 fn public_grant_of_an_object_is_marked_only_if_the_bucket_implies_it() {
     let node = Node::start();
     node.as_owner("PUT /photos/private", &[], "");
+    node.allow_public_acls("photos");
     node.as_owner("PUT /photos/public", &[("x-amz-acl", "public-read")], "");
     node.run("bucket allow photos --everyone --read");
     for (key, expected) in [("private", Some("true")), ("public", None)] {

@@ -109,6 +109,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/buckets/{bucket}/keys/{key}/enable",
         "POST /v1/buckets/{bucket}/public-access-block",
         "DELETE /v1/buckets/{bucket}/public-access-block",
+        "POST /v1/buckets/{bucket}/public-access-block/settings",
         "POST /v1/buckets/{bucket}/consistency",
         "POST /v1/buckets/{bucket}/versioning",
         "POST /v1/buckets/{bucket}/object-lock",

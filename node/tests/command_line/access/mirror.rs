@@ -81,6 +81,7 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
                 .map(str::to_owned)
                 .collect()
         };
+        node.allow_public_acls(bucket);
         for key in ["token-a", "token-b"] {
             node.as_owner(&format!("PUT /{bucket}/{key}"), &[], "text");
         }

@@ -103,4 +103,9 @@ impl Node {
         assert!(response.status < 300, "{request}: {}", response.body);
         response.body
     }
+
+    /// Removes the public access block that a bucket of `owner` was created with.
+    fn allow_public_acls(&self, bucket: &str) {
+        self.as_owner(&format!("DELETE /{bucket}?publicAccessBlock"), &[], "");
+    }
 }

@@ -1,6 +1,6 @@
 //! A command that makes a bucket private either does so, or fails and names what keeps the bucket public.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Node;
 use super::client::Caller;
@@ -22,6 +22,7 @@ fn anonymous_get(node: &Node) -> u16 {
 #[test]
 fn each_cause_of_public_access_is_named() {
     let node = Node::start();
+    node.allow_public_acls("photos");
     node.as_owner("PUT /photos/cat.jpg", &[], "cat");
     let (apply, policy) = (node.apply_command(PRIVATE), public_policy());
     let (public, private) = ([("x-amz-acl", "public-read")], [("x-amz-acl", "private")]);
@@ -48,9 +49,87 @@ fn each_cause_of_public_access_is_named() {
     }
 }
 
+fn block_of(node: &Node, bucket: &str) -> Value {
+    node.json(&format!("bucket show {bucket}"))["configuration"]["public_access_block"].clone()
+}
+
+#[test]
+fn writer_cannot_publish_an_object_in_a_new_bucket() {
+    let node = Node::start();
+    let writer = node.key("writer");
+    node.as_owner("PUT /through-s3", &[], "");
+    node.run("bucket create addressed --owner owner --content-addressed");
+    node.run(&node.apply_command("[[bucket]]\nname = 'declared'\nowner = 'owner'\n"));
+    for bucket in ["photos", "through-s3", "addressed", "declared"] {
+        assert_eq!(
+            block_of(&node, bucket),
+            json!(["BlockPublicAcls", "IgnorePublicAcls"]),
+            "{bucket}"
+        );
+    }
+    node.run("bucket allow photos --key writer --write");
+    let put = |acl| {
+        node.s3
+            .send_with(&writer, "PUT /photos/cat.jpg", &[("x-amz-acl", acl)], "cat")
+            .status
+    };
+    assert_eq!([put("private"), put("public-read")], [200, 403]);
+    assert_eq!(anonymous_get(&node), 403);
+
+    node.as_owner("PUT /photos?policy", &[], &public_policy());
+    assert_eq!(anonymous_get(&node), 200);
+    node.as_owner("DELETE /photos?policy", &[], "");
+    node.run("bucket allow photos --everyone --read");
+    assert_eq!(anonymous_get(&node), 200);
+}
+
+#[test]
+fn declared_block_is_applied_and_exported_and_an_undeclared_one_stays() {
+    let node = Node::start();
+    let apply = |settings: &str| node.apply_command(&format!("[[bucket]]\nname = 'new'\nowner = 'owner'\n{settings}"));
+    let all = [
+        "BlockPublicAcls",
+        "IgnorePublicAcls",
+        "BlockPublicPolicy",
+        "RestrictPublicBuckets",
+    ];
+    for (value, expected) in [
+        ("false", &all[..0]),
+        ("true", &all[..]),
+        ("[\"IgnorePublicAcls\"]", &all[1..2]),
+    ] {
+        let line = format!("block_public_access = {value}");
+        assert!(node.run(&apply(&line)).contains("blocks public access"), "{line}");
+        node.run(&format!("{} --diff", apply(&line)));
+        node.run(&apply(""));
+        assert_eq!(block_of(&node, "new"), json!(expected));
+        assert!(node.run("export").contains(&line), "{line}");
+    }
+    for (settings, cause) in [
+        (
+            "block_public_access = ['IgnoreAcls']",
+            "use BlockPublicAcls, IgnorePublicAcls",
+        ),
+        ("block_public_access = 'yes'", "true, false or a list"),
+        (
+            "block_public_access = ['RestrictPublicBuckets']\npublic = true",
+            "cannot have both",
+        ),
+        (
+            "block_public_access = false\npublic = false",
+            "can publish existing objects",
+        ),
+    ] {
+        let error = node.error(&apply(settings));
+        assert!(error.contains(cause), "{settings}: {error}");
+    }
+    assert_eq!(block_of(&node, "new"), json!(["IgnorePublicAcls"]));
+}
+
 #[test]
 fn public_access_block_overrides_all_causes() {
     let node = Node::start();
+    node.allow_public_acls("photos");
     node.as_owner("PUT /photos/cat.jpg", &[("x-amz-acl", "public-read")], "cat");
     node.as_owner("PUT /photos?website", &[], WEBSITE);
     assert_eq!(node.json("bucket show photos")["public_through"], json!([]));

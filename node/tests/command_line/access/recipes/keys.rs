@@ -61,14 +61,25 @@ fn sharing() {
                 recipe.separates(&recipe.key("anna"), &Anonymous, READ);
             }),
             ("Make individual objects public", |recipe| {
-                recipe.node.as_owner(WRITE, &[("x-amz-acl", "public-read")], "");
+                let (owner, public) = (recipe.node.owner.clone(), [("x-amz-acl", "public-read")]);
+                assert_eq!(recipe.node.s3.send_with(&owner, WRITE, &public, "").status, 403);
+                put_block(recipe);
+                recipe.node.as_owner(WRITE, &public, "");
+                recipe.separates(&recipe.key("anna"), &Anonymous, READ);
+                recipe.take("aws s3api delete-public-access-block --bucket photos");
+                let removal = recipe
+                    .node
+                    .s3
+                    .send(&recipe.key("anna"), "DELETE /photos?publicAccessBlock", "");
+                assert_eq!(removal.status, 204);
+                recipe.node.as_owner(WRITE, &public, "");
                 assert_eq!(recipe.node.s3.send(&Anonymous, READ, "").status, 200);
                 recipe.separates(&recipe.key("anna"), &Anonymous, "GET /photos/inbox/a");
             }),
             ("Block public access", block_public_access),
             ("Give a friend a bucket", |recipe| {
                 let first = recipe.create_key("first");
-                recipe.run(5);
+                recipe.run(4);
                 recipe.take("export AWS_ACCESS_KEY_ID=");
                 recipe.take("aws --endpoint-url");
                 let friend = recipe.key("friend");
@@ -81,12 +92,8 @@ fn sharing() {
     );
 }
 
-fn block_public_access(recipe: &mut Recipe) {
-    let anna = recipe.key("anna");
-    recipe.run(1);
-    recipe.separates(&anna, &Anonymous, READ);
-    recipe.run(1);
-    assert_eq!(recipe.node.s3.send(&Anonymous, READ, "").status, 200);
+/// Sends the request of the next command, which sets the public access block of `photos`.
+fn put_block(recipe: &mut Recipe) {
     let command = recipe.take("aws s3api put-public-access-block --bucket photos");
     let mut settings = String::new();
     for setting in command.rsplit(' ').next().unwrap().split(',') {
@@ -94,7 +101,20 @@ fn block_public_access(recipe: &mut Recipe) {
         settings += &format!("<{name}>{value}</{name}>");
     }
     let document = format!("<PublicAccessBlockConfiguration>{settings}</PublicAccessBlockConfiguration>");
-    recipe.node.s3.send(&anna, "PUT /photos?publicAccessBlock", &document);
+    let response = recipe
+        .node
+        .s3
+        .send(&recipe.key("anna"), "PUT /photos?publicAccessBlock", &document);
+    assert_eq!(response.status, 200, "{}", response.body);
+}
+
+fn block_public_access(recipe: &mut Recipe) {
+    let anna = recipe.key("anna");
+    recipe.run(1);
+    recipe.separates(&anna, &Anonymous, READ);
+    recipe.run(1);
+    assert_eq!(recipe.node.s3.send(&Anonymous, READ, "").status, 200);
+    put_block(recipe);
     recipe.separates(&anna, &Anonymous, READ);
     recipe.take("aws s3api delete-public-access-block --bucket photos");
     recipe.separates(&anna, &recipe.key("laptop"), "DELETE /photos?publicAccessBlock");

@@ -45,6 +45,7 @@ struct Probe {
 impl Fixture {
     fn start() -> Fixture {
         let node = Node::start();
+        node.allow_public_acls("photos");
         let (operator, anna) = (node.key("operator --operator"), node.key("anna"));
         for name in POLICIES {
             set_policy(&node, name, &policy("Allow", "s3:GetObject", "unrelated/*"));
