@@ -227,6 +227,21 @@ impl Bucket {
         (has_no_acls && !self.lists_versions && !self.is_trellis()).then_some(Dialect::Garage)
     }
 
+    /// Whether the bucket is known to have no version with this prefix.
+    pub(crate) async fn has_no_versions(&self, prefix: &str) -> Result<bool> {
+        // The listings of other stores can omit keys.
+        if !self.is_trellis() || !self.lists_versions {
+            return Ok(false);
+        }
+        let call = self
+            .call("ListObjectVersions", Method::GET)
+            .query("versions", "")
+            .query("max-keys", "1");
+        let call = call.optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()));
+        let page = self.client.send(call).await?.xml(crate::listing::VERSION_ROOTS)?;
+        Ok(page.child("Version").or(page.child("DeleteMarker")).is_none() && page.get("IsTruncated") != Some("true"))
+    }
+
     pub(crate) fn is_versioned(&self) -> bool {
         matches!(self.versioning, Versioning::Enabled | Versioning::Suspended)
     }

@@ -69,6 +69,8 @@ pub(crate) struct Job {
     pub(crate) reads_copies: bool,
     /// Whether the destination of a restore lacks settings that limited the ACLs of the snapshot's objects.
     pub(crate) lacks_restrictions: bool,
+    /// Whether the source has the public access block of a new bucket, and the destination cannot get it.
+    pub(crate) lacks_default_block: bool,
     pub(crate) permission_check: OnceCell<()>,
     /// Set once the suspended versioning of the destination has been enabled.
     pub(crate) resumption: OnceCell<()>,
@@ -104,6 +106,7 @@ impl Job {
             grantees: Grantees::default(),
             reads_copies: false,
             lacks_restrictions: false,
+            lacks_default_block: false,
             permission_check: OnceCell::new(),
             resumption: OnceCell::new(),
             gaps: AtomicU64::new(0),

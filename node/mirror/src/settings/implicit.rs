@@ -56,8 +56,8 @@ impl Job {
         };
         if let Some(obstacle) = obstacle {
             self.session.note(&format!(
-                "The source ignores ACLs and the leading slash of a key. In {}, an upload with public-read can publish an \
-                 object, and the slash can be part of the key, because {obstacle}.",
+                "The source ignores ACLs and the leading slash of a key. In {}, an upload with public-read can fail or \
+                 publish an object, and the slash can be part of the key, because {obstacle}.",
                 self.destination.name
             ));
             return Ok(());
@@ -65,8 +65,8 @@ impl Job {
         if mode.is_none() && self.is_destination_in_use() {
             self.lose_setting(
                 PUBLIC_ACCESS_BLOCK,
-                "public-read uploads can publish objects, because the destination had objects before the first run and \
-                 keeps its settings. Pass --overwrite once, which also replaces conflicting objects, or see \
+                "public-read uploads can fail or publish objects, because the destination had objects before the first run \
+                 and keeps its settings. Pass --overwrite once, which also replaces conflicting objects, or see \
                  \"Compatibility mode\" in docs/deploy/migrate.md",
             );
             return Ok(());

@@ -1,6 +1,7 @@
 //! The settings of a bucket. Most are applied after its objects, so that they cannot expire or lock a partial copy.
 
 mod backup;
+pub(crate) mod block;
 mod implicit;
 mod lifecycle;
 mod minio_policy;

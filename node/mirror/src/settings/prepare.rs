@@ -14,16 +14,12 @@ use crate::xml::Element;
 impl Job {
     pub(crate) async fn prepare_destination(&mut self) -> Result<()> {
         let wants_versions = matches!(self.wanted_versioning(), Versioning::Enabled | Versioning::Suspended);
-        let mut wants_lock = self.source.has_lock == Some(true);
+        let wants_lock = self.wants_lock();
         if let Some(record) = self.source_record() {
-            wants_lock |= record
-                .read(OBJECT_LOCK)
-                .document()
-                .is_some_and(|root| root.get("ObjectLockEnabled").is_some());
             self.source.content_addressing = record.content_addressing.clone();
         }
         if !self.destination.exists {
-            self.create_bucket(wants_lock).await?;
+            self.create_bucket().await?;
         }
         if (self.source.versioning, self.destination.versioning) == (Versioning::Enabled, Versioning::Suspended) {
             let subject = Subject::Setting(VERSIONING.query);
@@ -56,11 +52,20 @@ impl Job {
             self.mirror_setting(ENCRYPTION).await?;
         }
         // This comes first, because it can keep objects with a public ACL private.
-        self.mirror_setting(PUBLIC_ACCESS_BLOCK).await?;
+        Box::pin(self.mirror_block()).await?;
         Box::pin(self.mirror_implicit_settings()).await
     }
 
-    async fn create_bucket(&mut self, with_lock: bool) -> Result<()> {
+    /// Whether the source, or the origin of a backup, has Object Lock.
+    fn wants_lock(&self) -> bool {
+        let recorded = self.source_record().map(|record| record.read(OBJECT_LOCK));
+        let state = recorded
+            .as_ref()
+            .and_then(|reading| reading.document()?.get("ObjectLockEnabled"));
+        self.source.has_lock == Some(true) || state.is_some()
+    }
+
+    pub(crate) async fn create_bucket(&mut self) -> Result<()> {
         if self.options().dry_run {
             self.destination.content_addressing = self.source.content_addressing.clone();
             return Ok(());
@@ -78,6 +83,7 @@ impl Job {
             call = call.body(Element::group("CreateBucketConfiguration", vec![location]).to_document());
         }
         // Many stores can enable Object Lock only now.
+        let with_lock = self.wants_lock();
         let lock_header = with_lock.then_some(("x-amz-bucket-object-lock-enabled", "true"));
         let mut result = client.send(call.clone().headers(lock_header)).await;
         if with_lock && result.as_ref().is_err_and(Error::is_final_rejection) {

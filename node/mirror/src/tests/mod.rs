@@ -1,6 +1,7 @@
 //! Complete runs between S3 servers in this process.
 
 mod backups;
+mod blocks;
 mod conflicts;
 mod contents;
 mod deletions;

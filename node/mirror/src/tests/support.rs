@@ -124,7 +124,7 @@ impl Store {
         }
     }
 
-    /// A store with the bucket, which has Object Lock and versioning if `is_versioned`.
+    /// A store with the bucket, which has no public access block, and Object Lock and versioning if `is_versioned`.
     pub(super) async fn with_bucket(name: &str, is_versioned: bool) -> Store {
         let store = Store::start(name).await;
         let lock = [(
@@ -132,6 +132,14 @@ impl Store {
             if is_versioned { "true" } else { "false" },
         )];
         store.send("PUT", "", &[], &lock, "").await;
+        store.send("DELETE", "", &[("publicAccessBlock", "")], &[], "").await;
+        store
+    }
+
+    /// A store with the bucket as it is created, which blocks public ACLs.
+    pub(super) async fn with_new_bucket(name: &str) -> Store {
+        let store = Store::start(name).await;
+        store.send("PUT", "", &[], &[], "").await;
         store
     }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use trellis_s3api::access::PublicAccessBlock;
+
 use super::Restore;
 use super::expiry;
 use super::plan::{Stage, Step};
@@ -13,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::journal::{Journal, Mark};
 use crate::loss::Loss;
-use crate::settings::{LIFECYCLE, POLICY, PUBLIC_ACCESS_BLOCK, WEBSITE};
+use crate::settings::{LIFECYCLE, POLICY, PUBLIC_ACCESS_BLOCK, WEBSITE, block};
 use crate::xml::Element;
 
 /// The settings of a public access block that deny public access. The others only reject changes.
@@ -59,7 +61,7 @@ impl Restore {
                     job.lose(Loss::Conflicts, None, detail);
                 }
             }
-            Step::Prepare => target.job.prepare_destination().await?,
+            Step::Prepare => prepare(target).await?,
             Step::Policy(stage) => {
                 let is_required = stage == Stage::BeforeObjects && target.plan.has_denials;
                 match policy().apply(job, stage).await? {
@@ -195,6 +197,22 @@ impl Restore {
     }
 }
 
+/// Creates the bucket if necessary, and applies the settings that its objects depend on.
+async fn prepare(target: &mut Target) -> Result<()> {
+    if !target.job.destination.exists {
+        target.job.create_bucket().await?;
+        // Only an existing bucket shows whether its store supports a block. If it does not, there is none to relax.
+        let reading = target.job.destination.read(PUBLIC_ACCESS_BLOCK, None).await?;
+        if reading.obstacle().is_some()
+            && let Some(original) = target.block.take()
+            && let Some(document) = target.view.bucket.lock().settings.get_mut(PUBLIC_ACCESS_BLOCK.query)
+        {
+            document.body = original;
+        }
+    }
+    target.job.prepare_destination().await
+}
+
 /// The settings of a bucket's public access block that deny public access.
 async fn blocked_access(bucket: &Bucket) -> Result<BTreeSet<&'static str>> {
     let reading = bucket.read(PUBLIC_ACCESS_BLOCK, None).await?;
@@ -229,8 +247,12 @@ pub(super) async fn relax_block(document: &mut String, destination: &Bucket) -> 
         }
     }
     let reading = destination.read(PUBLIC_ACCESS_BLOCK, None).await?;
-    let existing = reading.document();
-    let overwrites = destination.client.session.options.overwrite && existing != Some(&original);
+    let is_untouched = block::is_untouched(destination, &reading).await?;
+    let existing = reading.document().filter(|_| !is_untouched);
+    // The default of a new bucket is nobody's choice, so it must not undo a later block that covers ACLs too.
+    let keeps_existing = block::parse(&original) == PublicAccessBlock::NEW_BUCKET
+        && existing.is_some_and(|existing| block::parse(existing).ignore_acls);
+    let overwrites = destination.client.session.options.overwrite && existing != Some(&original) && !keeps_existing;
     let is_applicable = reading.obstacle().is_none() && (overwrites || existing.is_none_or(|found| *found == relaxed));
     // Objects keep their later ACLs until they are overwritten.
     for name in DENYING_BLOCK_SETTINGS {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
-use hyper::Method;
 use trellis_locks::Mutex;
 
 use super::Restore;
@@ -18,7 +17,7 @@ use crate::client::{Call, Client};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::journal::{Journal, Mark};
-use crate::listing::{KeyVersions, VERSION_ROOTS};
+use crate::listing::KeyVersions;
 use crate::profile::Profile;
 use crate::run::list_buckets;
 use crate::settings::{POLICY, PUBLIC_ACCESS_BLOCK};
@@ -185,7 +184,7 @@ impl Restore {
             }
             return Ok(None);
         }
-        target.was_empty = !destination.exists || has_no_versions(destination, &self.scope.prefix).await?;
+        target.was_empty = !destination.exists || destination.has_no_versions(&self.scope.prefix).await?;
         self.apply(&mut target, Stage::BeforeObjects, journal).await?;
         Ok(Some(target))
     }
@@ -283,19 +282,4 @@ impl Target {
         job.session.progress().done += uncounted as u64;
         Ok(())
     }
-}
-
-/// Whether a bucket is known to have no version with this prefix.
-async fn has_no_versions(bucket: &Bucket, prefix: &str) -> Result<bool> {
-    // The listings of other stores can omit keys.
-    if !bucket.is_trellis() || !bucket.lists_versions {
-        return Ok(false);
-    }
-    let call = bucket
-        .call("ListObjectVersions", Method::GET)
-        .query("versions", "")
-        .query("max-keys", "1");
-    let call = call.optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()));
-    let page = bucket.client.send(call).await?.xml(VERSION_ROOTS)?;
-    Ok(page.child("Version").or(page.child("DeleteMarker")).is_none() && page.get("IsTruncated") != Some("true"))
 }
