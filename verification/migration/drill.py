@@ -28,7 +28,7 @@ key = [
 ]
 encryption_key = [{ name = "office" }]
 bucket = [
-  { name = "objects", owner = "owner", aliases = ["www.example.org"] },
+  { name = "objects", owner = "owner", aliases = ["www.example.org"], block_public_access = false },
   { name = "history", owner = "owner", read = ["reader"], write = ["child", "disabled"], quota = { objects = 1000 } },
   { name = "locked", owner = "owner", object_lock = true },
   { name = "blobs", owner = "owner", content_addressed = true },

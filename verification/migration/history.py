@@ -108,6 +108,7 @@ def add_blocked_bucket(s3: Any) -> None:
     public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::blocked/*"}
     block = dict.fromkeys(["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"], True)
     s3.create_bucket(Bucket="blocked")
+    s3.delete_public_access_block(Bucket="blocked")
     s3.put_object(Bucket="blocked", Key="acl", Body=b"public", ACL="public-read")
     s3.put_bucket_policy(Bucket="blocked", Policy=json.dumps({"Statement": [public]}))
     s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration=block)
@@ -288,6 +289,8 @@ def run(workspace: Workspace, seed: int = 1) -> None:
         source.account.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
     source.account.s3.put_bucket_versioning(Bucket="history", VersioningConfiguration={"Status": "Enabled"})
     source.run("bucket create blobs --owner source --content-addressed")
+    for bucket in BUCKETS[:4]:
+        source.account.s3.delete_public_access_block(Bucket=bucket)
     add_blocked_bucket(source.account.s3)
     source.run("encryption-key create office")
     source.run(f"backup init {REPOSITORY}")

@@ -96,6 +96,7 @@ def run(workspace: Workspace) -> None:
     account.add_profile(workspace, "cluster")
     s3 = account.s3
     s3.create_bucket(Bucket="photos")
+    s3.delete_public_access_block(Bucket="photos")
     cluster.run("bucket quota photos --objects 100")
     former = created_key(cluster, cluster.run("key create former"))
     cluster.run("role create viewers --trust-key cluster")

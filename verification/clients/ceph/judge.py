@@ -10,6 +10,7 @@ import pathlib
 from collections.abc import Iterator
 
 import identity
+import public_acls
 import pytest
 from s3tests import functional
 
@@ -80,6 +81,13 @@ def identity_environment(request: pytest.FixtureRequest, monkeypatch: pytest.Mon
     # The slow test runs concurrently with the others, and leaves nothing behind.
     if request.node.name != identity.SLOW:
         identity.clean_up()
+
+
+@pytest.fixture(autouse=True)
+def buckets_without_a_block(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The tests of STS and IAM set no public ACL, and their policies may not allow removing the block.
+    if request.path.name not in identity.FILES:
+        public_acls.allow(monkeypatch)
 
 
 @pytest.hookimpl(wrapper=True)

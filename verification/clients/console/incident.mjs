@@ -36,6 +36,7 @@ export function incidentChecks(browser, page, address, run) {
         "encryption",
         `<ServerSideEncryptionConfiguration><Rule>${method}</Rule></ServerSideEncryptionConfiguration>`,
       );
+      await owner.s3("DELETE", FOREIGN, "", { query: { publicAccessBlock: "" } });
       await set("acl", "", { "x-amz-acl": "authenticated-read" });
 
       await go(`/buckets/${FOREIGN}/settings`);
@@ -146,6 +147,7 @@ export function incidentChecks(browser, page, address, run) {
       };
       const setPublic = (change) => admin("POST", `/v1/buckets/${OWN}/rights`, { key: "*", change });
       await s3("PUT", OWN);
+      await admin("DELETE", `/v1/buckets/${OWN}/public-access-block`);
       await s3("PUT", OWN, "plain");
       const grants = {
         "x-amz-grant-read": 'uri="http://acs.amazonaws.com/groups/global/AllUsers"',

@@ -488,6 +488,7 @@ def tags():
 
 @check("media as Mastodon keeps them: public, cached, tagged, hidden again")
 def media():
+    s3.delete_public_access_block(Bucket=BUCKET)
     how = {"ACL": "public-read", "CacheControl": "public, max-age=315576000, immutable", "Tagging": "kind=media"}
     small_parts = TransferConfig(multipart_threshold=15 * MIB)
     for name, size in (("small.png", 40_000), ("film.mp4", 20 * MIB)):
