@@ -93,7 +93,7 @@ fn read_secret(file: &Path) -> Result<String, String> {
 }
 
 /// A secret like those that nodes generate.
-fn random_secret() -> Result<String, String> {
+pub(super) fn random_secret() -> Result<String, String> {
     let mut bytes = [0; 20];
     let result = SystemRandom::new().fill(&mut bytes);
     result.map_err(|_| "the operating system provides no random numbers")?;

@@ -1,9 +1,11 @@
 //! Plans the changes to an access key.
 
 use trellis_admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
+use trellis_s3api::bucket::Secret;
 use trellis_store::{KeySummary, NewKey};
 
 use super::file::DeclaredKey;
+use super::inputs::random_secret;
 use super::key_state::KeyEdit;
 use super::plan::{CurrentState, Edit, PlanError, rejected};
 
@@ -16,7 +18,7 @@ pub(super) fn plan(
 ) -> Result<Vec<Edit>, PlanError> {
     check(declared)?;
     let Some(key) = find_existing(declared, &current.keys)? else {
-        return Ok(plan_creation(declared, credentials));
+        return plan_creation(declared, credentials, current);
     };
     let permissions = NewKeyRights {
         creates_buckets: declared
@@ -30,6 +32,20 @@ pub(super) fn plan(
     let new_secret = credentials.filter(|_| current.imports.get(&key.id) == Some(&ImportState::OtherSecret));
     let secret = new_secret.map(|new| Edit::ImportSecret(key.id.clone(), new.secret.clone()));
     Ok(permissions.into_iter().chain(secret).collect())
+}
+
+/// A message for each declared secret that is skipped, because a rotation has replaced it.
+pub(super) fn skipped_secrets(current: &CurrentState) -> impl Iterator<Item = String> {
+    let rotated = (current.imports.iter()).filter(|(_, state)| **state == ImportState::RotatedSecret);
+    rotated.map(|(id, _)| {
+        let result = match current.keys.iter().any(|key| key.id == *id) {
+            true => "keeps its present secret",
+            false => "gets a generated secret",
+        };
+        format!(
+            "the secret for the key {id} is skipped, because `trellis key rotate` has replaced it; the key {result}"
+        )
+    })
 }
 
 fn check(declared: &DeclaredKey) -> Result<(), PlanError> {
@@ -51,23 +67,28 @@ fn check(declared: &DeclaredKey) -> Result<(), PlanError> {
     Err(rejected(format!("key {}: {problem}", declared.name)))
 }
 
-fn plan_creation(declared: &DeclaredKey, credentials: Option<&NewKey>) -> Vec<Edit> {
+fn plan_creation(
+    declared: &DeclaredKey,
+    credentials: Option<&NewKey>,
+    current: &CurrentState,
+) -> Result<Vec<Edit>, PlanError> {
     let request = NewKeyName {
         name: declared.name_in_cluster().clone(),
         creates_buckets: declared.create_buckets.unwrap_or(declared.bucket.is_none()),
         operator: declared.operator.unwrap_or(false),
     };
     let Some(NewKey { id, secret }) = credentials.cloned() else {
-        return vec![Edit::CreateKey(request)];
+        return Ok(vec![Edit::CreateKey(request)]);
     };
-    let save = declared
-        .generate_secret
-        .then(|| Edit::SaveSecret(id.0.clone(), secret.clone()));
+    let is_rotated = current.imports.get(&id.0) == Some(&ImportState::RotatedSecret);
+    let secret = match is_rotated {
+        true => Secret(random_secret().map_err(rejected)?),
+        false => secret,
+    };
+    let save = (declared.generate_secret || is_rotated).then(|| Edit::SaveSecret(id.0.clone(), secret.clone()));
     let Some(bucket) = declared.bucket.clone() else {
-        return [Edit::ImportKey(id.0, secret, request)]
-            .into_iter()
-            .chain(save)
-            .collect();
+        let import = Edit::ImportKey(id.0, secret, request);
+        return Ok([import].into_iter().chain(save).collect());
     };
     let permissions = NewKeyRights {
         creates_buckets: Some(request.creates_buckets),
@@ -81,7 +102,7 @@ fn plan_creation(declared: &DeclaredKey, credentials: Option<&NewKey>) -> Vec<Ed
         bucket,
         independent: declared.independent,
     });
-    [import].into_iter().chain(save).chain(permissions).collect()
+    Ok([import].into_iter().chain(save).chain(permissions).collect())
 }
 
 /// The existing key with the declared ID, which must agree with the parts of the declaration that cannot be changed.

@@ -42,7 +42,7 @@ use trellis_admin::{
 use super::CliResult;
 use super::bucket::versioning::{set_lock, set_versioning};
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{Exit, print_line, quoted};
+use super::terminal::output::{Exit, note, print_line, quoted};
 use federation::CurrentFederation;
 use file::DeclaredState;
 use inputs::Inputs;
@@ -105,6 +105,7 @@ impl Apply {
             check(&admin, &mut node, &steps, &current, &secrets).await?;
             warnings::print(&mut node, &declared, &inputs, &current).await?;
             warnings::print_disabled_keys(&mut node, &declared).await?;
+            keys::skipped_secrets(&current).for_each(|message| note(format!("warning: {message}")));
             inputs.policies.print_warnings();
             if diff {
                 print_steps(&admin, &steps, json!({}))?;

@@ -18,7 +18,7 @@ use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::new_cluster::Preparation;
 use super::plan::{CurrentState, Edit, PlanError, plan};
-use super::{Executor, deleted_keys, read_current_state, read_file};
+use super::{Executor, deleted_keys, keys, read_current_state, read_file};
 use crate::backup::is_temporary_key;
 use crate::backup::keys::{create_owner, is_first_key};
 use crate::credentials::role;
@@ -149,6 +149,9 @@ impl Declaration {
         }
         let mut current = read_current_state(node, &self.declared, &self.inputs).await?;
         self.omission.adapt_current(&mut current);
+        if self.stage == Stage::BeforeObjects || target.dry_run {
+            keys::skipped_secrets(&current).for_each(|message| backup.note(&format!("In the snapshot, {message}.")));
+        }
         let preparation = match self.stage == Stage::BeforeObjects || target.dry_run {
             true => Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?,
             false => Preparation::default(),

@@ -137,6 +137,7 @@ struct Permissions {
 ///
 /// The old secret and its presigned URLs stop working; the key keeps its buckets. Other nodes apply the change within
 /// `limits.metadata_cache_ttl_ms` (2 seconds by default). If the outcome is unknown, run the command again.
+/// No `apply`, import or restore in this cluster brings the old secret back.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key rotate TK0123456789ABCDEF01")]
 pub(crate) struct Rotate {

@@ -2,6 +2,7 @@
 
 use super::Node;
 use super::client::Caller;
+use crate::support::trellis;
 
 const FILE: &str = r#"
 [[key]]
@@ -148,4 +149,58 @@ fn apply_rejects_invalid_credentials_and_documents_before_any_change() {
         assert!(error.contains(expected) && !error.contains("hidden"), "{to}: {error}");
     }
     assert_eq!(state(), before);
+}
+
+#[test]
+fn apply_skips_a_rotated_secret_but_not_one_that_a_file_has_replaced() {
+    let node = Node::start();
+    let declare = |id: &str| format!("[[key]]\nname = '{id}'\nid = '{id}'\nsecret_file = 'app.secret'\n");
+    let file = declare("APPKEY");
+    let status = |caller: &Caller| node.s3.send(caller, "GET /", "").status;
+    for secret in ["leaked-secret", "second-secret", "leaked-secret"] {
+        node.save("app.secret", secret);
+        node.converge(&file);
+        assert_eq!(status(&app(secret)), 200);
+    }
+
+    let rotated = Caller::of_key(&node.json("key rotate APPKEY"));
+    node.run("cluster-secret rotate --yes");
+    let larger_file = format!("{file}{}[[bucket]]\nname = 'site'\nowner = 'APPKEY'", declare("OTHER"));
+    let command = node.apply_command(&larger_file);
+    let output = trellis(&node.arguments(&command)).output().unwrap();
+    let notes = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{notes}");
+    assert_eq!(notes.matches("is skipped").count(), 2, "{notes}");
+    assert_eq!(node.s3.send(&rotated, "GET /site", "").status, 200);
+    let other = Caller::Key {
+        id: "OTHER".to_owned(),
+        secret: "leaked-secret".to_owned(),
+    };
+    assert_eq!([&app("leaked-secret"), &other].map(status), [403, 403]);
+    let generated = std::fs::read_to_string(node.home.path().join("cluster.credentials")).unwrap();
+    assert!(generated.contains("[OTHER]"), "{generated}");
+
+    let operator = node.key("operator --operator");
+    for (path, body) in [
+        ("APPKEY/import-secret", r#"{"secret": "leaked-secret"}"#),
+        (
+            "import",
+            r#"{"id": "NEW", "secret": "leaked-secret", "key": {"name": "new"}}"#,
+        ),
+        (
+            "import/bucket",
+            r#"{"id": "NEW", "secret": "leaked-secret", "name": "new", "bucket": "site"}"#,
+        ),
+    ] {
+        let response = node.admin.send(&operator, &format!("POST /v1/keys/{path}"), body);
+        assert!(
+            response.status == 400 && response.body.contains("has replaced"),
+            "{path}: {}",
+            response.body
+        );
+    }
+
+    node.save("app.secret", "second-secret");
+    node.converge(&file);
+    assert_eq!([&app("second-secret"), &rotated].map(status), [200, 403]);
 }

@@ -353,3 +353,21 @@ fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
     let ids = ["first", "first-2"].map(|name| other_key.admin(&format!("key show {name}"))["id"].clone());
     assert_eq!(ids, ["app", "other"]);
 }
+
+#[test]
+fn restore_skips_a_rotated_secret() {
+    let disk = tempfile::tempdir().unwrap();
+    let node = Machine::start(&disk, &OLD_FIRST_KEY);
+    let leaked = Caller::of_key(&node.admin("key create anna"));
+    node.send(&leaked, "PUT /photos", "");
+    node.send(&leaked, "PUT /photos/cat", "cat");
+    node.back_up();
+    let rotated = Caller::of_key(&node.admin("key rotate anna"));
+    for options in ["--settings", "--settings --overwrite"] {
+        node.send(&rotated, "DELETE /photos/cat", "");
+        let output = node.backup(0, &format!("restore ./repository --yes {options}"));
+        assert!(output.contains(&format!("{} is skipped", leaked.id())), "{output}");
+        assert_eq!(node.send(&rotated, "GET /photos/cat", ""), "cat");
+        assert_eq!(node.s3.send(&leaked, "GET /photos/cat", "").status, 403);
+    }
+}

@@ -48,7 +48,12 @@ fn stolen_secrets_can_neither_be_restored_nor_create_credentials() {
     assert_rejected("another", "stolen-secret");
     cluster.run(1, "key rotate admin");
     cluster.run(1, "key delete deleted");
-    for secret in ["stolen-secret", "replaced-before-revocation", "secret-of-deleted-key"] {
+    assert!(
+        cluster
+            .run(1, &declare("admin", "stolen-secret"))
+            .contains("No changes")
+    );
+    for secret in ["replaced-before-revocation", "secret-of-deleted-key"] {
         assert_rejected("admin", secret);
         assert_rejected("another", secret);
     }
@@ -57,7 +62,7 @@ fn stolen_secrets_can_neither_be_restored_nor_create_credentials() {
 
     // After a rotation without a revocation, an earlier secret can be restored, but is listed again.
     cluster.run(1, "cluster-secret rotate --yes");
-    cluster.run(1, "key rotate admin");
+    cluster.run(1, &declare("admin", "another-secret"));
     cluster.run(1, &declare("admin", "a-new-secret"));
     assert!(cluster.run(1, "cluster-secret status").contains("admin  (operator)"));
 

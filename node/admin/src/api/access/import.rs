@@ -81,6 +81,8 @@ pub enum ImportState {
     SameSecret,
     /// The key exists and has another secret.
     OtherSecret,
+    /// A rotation has replaced this secret, so it cannot be imported. The key may or may not exist.
+    RotatedSecret,
 }
 
 /// A request to replace the secret of an access key with a given one.
@@ -103,24 +105,24 @@ pub(crate) async fn check_import(
     validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
-    if !store.access_keys.is_key_id_used(&key.id).await? {
-        store.check_imported_secret(&key, arrival).await?;
-        return Ok(to_json(&ImportState::New));
-    }
-    match store.access_keys.key_has_secret(&key).await? {
-        Some(true) => Ok(to_json(&ImportState::SameSecret)),
-        Some(false) => {
-            store.check_imported_secret(&key, arrival).await?;
-            Ok(to_json(&ImportState::OtherSecret))
-        }
-        None => {
+    let is_id_used = store.access_keys.is_key_id_used(&key.id).await?;
+    let state = match store.access_keys.key_has_secret(&key).await? {
+        Some(true) => return Ok(to_json(&ImportState::SameSecret)),
+        Some(false) => ImportState::OtherSecret,
+        None if is_id_used => {
             let message = format!(
                 "the access key {} was deleted, and its ID cannot be reused; choose another ID",
                 key.id
             );
-            Err(admin_error(StatusCode::CONFLICT, message))
+            return Err(admin_error(StatusCode::CONFLICT, message));
         }
+        None => ImportState::New,
+    };
+    if store.access_keys.is_rotated(&key.secret).await? {
+        return Ok(to_json(&ImportState::RotatedSecret));
     }
+    store.check_imported_secret(&key, arrival).await?;
+    Ok(to_json(&state))
 }
 
 pub(crate) async fn import_secret(

@@ -1,5 +1,5 @@
 //! Moves access keys between stores: imports keys whose ID and secret are chosen by the operator, and exports secrets. A
-//! secret that a revoked node may know is not imported.
+//! secret that was rotated, or that a revoked node may know, is not imported.
 
 use trellis_cluster::{Swapped, Target};
 use trellis_env::boxed;
@@ -8,6 +8,7 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Guard, Swap};
 
+use super::rotation::Cause;
 use super::{AccessKeys, Arrival, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
 use crate::access::identity::Attachments;
 use crate::common::support::CoordinatorExt;
@@ -30,6 +31,7 @@ impl AccessKeys {
         let generation = self
             .import_generation(new_key.id.as_str(), &new_key.secret, arrival)
             .await?;
+        self.reject_rotated(new_key.id.as_str(), &new_key.secret).await?;
         let parent = provenance.parent.clone();
         let row = self.new_row(name, (new_key, generation), rights, provenance);
         let outcome = self.write_if_absent(&new_key.id, row).await?;
@@ -112,7 +114,8 @@ impl AccessKeys {
         let generation = self.import_generation(id, secret, arrival).await?;
         let wrapped = (self.wrapping).wrap_in(generation, &*self.coordinator.env.random, id, &secret.0);
         let replace = |row: &mut KeyRow| row.key.wrapped_secret = wrapped;
-        self.change_key(id, replace, KeyError::Store).await
+        self.change_key_for(Cause::Import(secret), id, replace, KeyError::Store)
+            .await
     }
 }
 
@@ -121,6 +124,14 @@ impl ClusterStore {
     /// secret.
     pub fn secret_digest(&self, value: &str) -> String {
         self.access_keys.wrapping.digest(0, value)
+    }
+
+    /// The secret of an access key, even if it cannot sign requests at present. `None` if the key does not exist, or if
+    /// its secret cannot be decrypted.
+    pub async fn export_key_secret(&self, id: &str) -> Result<Option<Secret>, StoreError> {
+        let row = self.access_keys.key_row(id).await?;
+        let stored = row.and_then(|row| self.access_keys.stored_secret(&row));
+        Ok(stored.map(|(secret, _)| Secret(secret)))
     }
 
     /// The ID and the secret of every access key, including those that cannot sign requests at present.

@@ -9,6 +9,7 @@ mod exposure;
 mod import;
 mod local;
 mod lookup;
+mod rotation;
 pub mod row;
 pub mod sessions;
 pub mod wrapping;
@@ -32,6 +33,7 @@ use crate::write_failed;
 pub use delegation::Provenance;
 pub use disabling::{Authority, KeyReport};
 pub use exposure::Arrival;
+use rotation::Cause;
 use row::KeyRow;
 pub use wrapping::SecretWrapping;
 
@@ -250,24 +252,6 @@ impl AccessKeys {
         Ok(rows.iter().filter_map(|(_, row)| KeyRow::read(row)).collect())
     }
 
-    /// Replaces the secret of an access key with a random one. Of several concurrent rotations, only one succeeds.
-    /// For a role, the returned secret is empty.
-    pub async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
-        let secret = self.fresh_secret();
-        let random = &*self.coordinator.env.random;
-        let mut is_role = false;
-        let replace_secret = |row: &mut KeyRow| {
-            row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
-            is_role = row.role.is_some();
-        };
-        let unknown_outcome = |cause| KeyError::RenewalUnknown {
-            id: id.to_owned(),
-            why: cause,
-        };
-        let summary = self.change_key(id, replace_secret, unknown_outcome).await?;
-        Ok((summary, if is_role { Secret(String::new()) } else { secret }))
-    }
-
     /// Changes the name of an access key. Policies keep the IDs of their principals, but conditions see the new name.
     pub async fn rename_key(&self, id: &str, name: String) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| row.key.name = name;
@@ -309,8 +293,18 @@ impl AccessKeys {
         self.change_key(id, change, KeyError::Store).await
     }
 
-    pub(crate) async fn change_key(
+    pub(crate) fn change_key(
         &self,
+        id: &str,
+        change: impl FnOnce(&mut KeyRow),
+        unknown_outcome: impl FnOnce(StoreError) -> KeyError,
+    ) -> impl Future<Output = Result<KeySummary, KeyError>> {
+        self.change_key_for(Cause::Other, id, change, unknown_outcome)
+    }
+
+    async fn change_key_for(
+        &self,
+        cause: Cause<'_>,
         id: &str,
         change: impl FnOnce(&mut KeyRow),
         unknown_outcome: impl FnOnce(StoreError) -> KeyError,
@@ -328,7 +322,7 @@ impl AccessKeys {
             return Err(KeyError::HasParent { id, parent });
         }
         if row.key.wrapped_secret != previous.key.wrapped_secret {
-            self.retire_secret(&previous).await?;
+            self.prepare_replacement(&previous, cause).await?;
         }
         let swap = Swap {
             guard: Guard::WrittenBy(op),

@@ -10,7 +10,7 @@ use trellis_link::PeerId;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::bucket::{AccessKey, BucketName, Rate, Secret};
 use trellis_s3api::store::{ObjectStore, Origin};
-use trellis_store::{KeyError, KeyRights, Provenance, RightChange};
+use trellis_store::{Arrival, KeyError, KeyRights, Provenance, RightChange};
 
 use super::{ClusterStore, member, three_nodes};
 
@@ -118,6 +118,51 @@ fn rotation_with_an_unknown_outcome_can_be_retried() {
         let (_, new_secret) = stores[0].access_keys.rotate_key(id.as_str()).await.unwrap();
         assert_eq!(secret(&stores[1], &id).await, new_secret);
     });
+}
+
+#[test]
+fn rotated_secret_does_not_return_through_a_concurrent_import_or_a_node_that_was_offline() {
+    const ONE_WAY: Duration = Duration::from_millis(10);
+    for delay in 0..12 {
+        Simulation::run(1, move |simulation| async move {
+            let faults = Faults {
+                delay_min: ONE_WAY,
+                jitter_max: Duration::ZERO,
+                ..Faults::none()
+            };
+            let network = SimulatedNetwork::new(&simulation, faults);
+            let stores = three_nodes(&simulation, &network);
+            let old = stores[0].create_key("backups", true).await.unwrap();
+            let id = old.id.as_str();
+            let isolate = |node, others: [_; 2]| {
+                for other in others {
+                    network.cut(PeerId(member(node).key), PeerId(member(other).key));
+                }
+            };
+            isolate(3, [1, 2]);
+            let import = async {
+                simulation.sleep(delay * ONE_WAY).await;
+                stores[1]
+                    .access_keys
+                    .import_secret(id, &old.secret, Arrival::Local)
+                    .await
+            };
+            let (rotation, _) = tokio::join!(stores[0].access_keys.rotate_key(id), import);
+            if rotation.is_err() {
+                stores[0].access_keys.rotate_key(id).await.unwrap();
+            }
+
+            network.heal();
+            isolate(1, [2, 3]);
+            let error = stores[2]
+                .access_keys
+                .import_secret(id, &old.secret, Arrival::Local)
+                .await
+                .unwrap_err();
+            assert!(error.to_string().contains("has replaced"), "{error}");
+            assert_ne!(secret(&stores[2], &old.id).await, old.secret, "delay {delay}");
+        });
+    }
 }
 
 #[test]
