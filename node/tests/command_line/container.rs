@@ -340,7 +340,7 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
     let mut node = container.start(&[("TRELLIS_ACCESS_KEY_ID", "production")]);
     assert_eq!(
         ["app", "production"].map(|key| container.send(key, "GET /uploads/note")),
-        [200, 200]
+        [403, 200]
     );
     assert_eq!(container.send("production", "PUT /private/note"), 403);
     assert_eq!(container.send("production", "PUT /shared/note"), 200);
@@ -359,6 +359,70 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
 
     let _node = container.start(&[]);
     assert_eq!(container.send("production", "GET /uploads/note"), 403);
+}
+
+#[test]
+fn replaced_first_key_works_only_while_the_variables_name_it() {
+    let mut container = Container::new();
+    container.command.env_remove("TRELLIS_BUCKETS");
+    for (id, expected) in [
+        ("app", [200, 403, 403]),
+        ("second", [403, 200, 403]),
+        ("second", [403, 200, 403]),
+        ("third", [403, 403, 200]),
+        ("app", [200, 403, 403]),
+        ("second", [403, 200, 403]),
+    ] {
+        let node = container.start(&[("TRELLIS_ACCESS_KEY_ID", id)]);
+        let statuses = ["app", "second", "third"].map(|key| container.send(key, "GET /"));
+        assert_eq!(statuses, expected, "{id}");
+        stop(node);
+    }
+
+    let node = container.start(&[]);
+    container.run("key rotate second");
+    stop(node);
+    for id in ["third", "second"] {
+        let node = container.start(&[("TRELLIS_ACCESS_KEY_ID", id)]);
+        assert_eq!(container.send(id, "GET /"), 403, "the secret was rotated");
+        stop(node);
+    }
+}
+
+#[test]
+fn nodes_that_change_their_first_key_one_after_another_apply_each_change_once() {
+    let (mut home, mut office) = (Container::new(), Container::new());
+    // Each node must see the changes of the other at once.
+    let no_cache = ("TRELLIS_LIMITS_METADATA_CACHE_TTL_MS", "0");
+    let mut nodes = [Some(home.start(&[no_cache])), None];
+    let invitation = home.invitation();
+    // The invitation admits a further machine, so the second node stays without a role.
+    nodes[1] = Some(office.start(&[
+        no_cache,
+        ("TRELLIS_JOIN", &invitation),
+        ("TRELLIS_ACCESS_KEY_ID", "own"),
+    ]));
+    let mut containers = [home, office];
+    let mut restart = |index: usize, id: &str| {
+        stop(nodes[index].take().unwrap());
+        nodes[index] = Some(containers[index].start(&[("TRELLIS_ACCESS_KEY_ID", id)]));
+        let mut valid = vec!["app", "own", "second", "third"];
+        valid.retain(|key| containers[index].send(key, "GET /") == 200);
+        valid.join(" ")
+    };
+    for (index, id, expected, scenario) in [
+        (1, "own", "app own", "a first start and a restart"),
+        (1, "app", "app", "a node with a separate key"),
+        (0, "second", "second", "the first node to change"),
+        (1, "app", "second", "a restart with the old variables"),
+        (0, "third", "third", "a further change"),
+        (1, "second", "third", "a node that is one change behind"),
+        (1, "third", "third", "the last node to change"),
+        (0, "own", "own", "a rollback to a key that only the other node had"),
+        (1, "third", "own", "a restart during the rollback"),
+    ] {
+        assert_eq!(restart(index, id), expected, "{scenario}");
+    }
 }
 
 #[test]

@@ -23,6 +23,7 @@ use trellis_store::{
 };
 
 use super::bucket_variables::{Applier, BucketVariables, report_still_public};
+use super::replaced_keys::{ReplacedKeys, credentials_digest, secret_subject};
 use super::variable_history::{Observation, Verdict};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -137,8 +138,8 @@ impl FirstStart {
         Ok(())
     }
 
-    /// Creates the key unless its ID was ever used, and applies a change of its secret. Returns the key, or `None` if none is configured, or if it was
-    /// deleted, is disabled, has expired or has a secret that a revoked node may know.
+    /// Creates the key unless its ID was ever used, and applies a change of its ID or its secret. Returns the key, or
+    /// `None` if none is configured, or if it was deleted, is disabled, has expired or has a secret that cannot be imported.
     pub(super) async fn import_key(
         &self,
         store: &ClusterStore,
@@ -146,34 +147,21 @@ impl FirstStart {
         deferred: &mut Deferred,
     ) -> Result<Option<&NewKey>, KeyError> {
         let Some(key) = &self.key else { return Ok(None) };
-        if !store.access_keys.is_key_id_used(&key.id).await? {
-            // The key is noted before it is imported, because an import can take effect even if it fails or reports
-            // that the key exists.
-            deferred.new_key = Some(key.id.clone());
-            let name = unused_key_name(store).await?;
-            let outcome = store
-                .access_keys
-                .import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local)
-                .await;
-            if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
-                tracing::warn!(%reason, "neither the first access key nor its buckets are created");
-                deferred.new_key = None;
-                return Ok(None);
-            }
-            if outcome? == ImportOutcome::Created {
-                let actor = if self.is_key_from_variables {
-                    ACCESS_KEY_ID
-                } else {
-                    "first_access_key_file"
-                };
-                audit::automatic(actor, "create the first access key", json!({ "id": key.id.as_str() }));
-            }
+        let replaced = match self.is_key_from_variables {
+            true => Some(ReplacedKeys::find(store, node, key).await?),
+            false => None,
+        };
+        let is_id_used = self.create_key(store, key, deferred).await?;
+        if let Some(replaced) = replaced {
+            apply_secret(store, node, key, replaced.is_first_to_change().await?, deferred).await?;
+            // This does not depend on the new key, because the operator may be responding to a leak.
+            replaced.discard_secrets().await?;
+        }
+        if !is_id_used {
+            return Ok(None);
         }
         if !self.is_key_from_variables && self.buckets.is_empty() {
             return Ok(Some(key));
-        }
-        if self.is_key_from_variables {
-            apply_secret(store, node, key, deferred).await?;
         }
         if store.signer(&key.id).await?.is_none() {
             tracing::warn!(
@@ -184,6 +172,35 @@ impl FirstStart {
             return Ok(None);
         }
         Ok(Some(key))
+    }
+
+    /// Creates the key unless its ID was ever used. Returns `false` if its secret cannot be imported.
+    async fn create_key(&self, store: &ClusterStore, key: &NewKey, deferred: &mut Deferred) -> Result<bool, KeyError> {
+        if store.access_keys.is_key_id_used(&key.id).await? {
+            return Ok(true);
+        }
+        // The key is noted before it is imported, because an import can take effect even if it fails or reports that
+        // the key exists.
+        deferred.new_key = Some(key.id.clone());
+        let name = unused_key_name(store).await?;
+        let outcome = store
+            .access_keys
+            .import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local)
+            .await;
+        if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
+            tracing::warn!(%reason, "neither the first access key nor its buckets are created");
+            deferred.new_key = None;
+            return Ok(false);
+        }
+        if outcome? == ImportOutcome::Created {
+            let actor = if self.is_key_from_variables {
+                ACCESS_KEY_ID
+            } else {
+                "first_access_key_file"
+            };
+            audit::automatic(actor, "create the first access key", json!({ "id": key.id.as_str() }));
+        }
+        Ok(true)
     }
 
     /// Creates the buckets that no earlier start created, and applies the changes of their variables.
@@ -277,11 +294,6 @@ impl FirstStart {
                     })?;
                 let details = json!({ "bucket": name.as_str(), "key": owner.as_str() });
                 audit::automatic(ACCESS_KEY_ID, action, details);
-                tracing::warn!(
-                    bucket = %name,
-                    %previous,
-                    "{ACCESS_KEY_ID} has changed; the previous key keeps its access until you run `trellis key delete`"
-                );
             } else if bucket.grants.iter().all(|grant| grant.key != *owner) {
                 tracing::warn!(
                     bucket = %name,
@@ -326,16 +338,25 @@ pub(crate) fn is_first_key_name(name: &str) -> bool {
     numbered.map_or(name, |(stem, _)| stem) == KEY_NAME
 }
 
-/// Gives the key the secret from the variable if the operator has changed that variable.
-async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: &mut Deferred) -> Result<(), KeyError> {
+/// Gives the key the secret from the variable if the operator has changed that variable, or if this node
+/// `is_first_to_change` to this ID.
+async fn apply_secret(
+    store: &ClusterStore,
+    node: &str,
+    key: &NewKey,
+    is_first_to_change: bool,
+    deferred: &mut Deferred,
+) -> Result<(), KeyError> {
     let Some(has_secret) = store.access_keys.key_has_secret(key).await? else {
         return Ok(());
     };
-    let digest = store.secret_digest(&format!("{}\n{}", key.id, key.secret.0));
-    let (observation, verdict) = Observation::compare(store, node, format!("secret/{}", key.id), digest).await?;
-    match (has_secret, verdict) {
+    let id = key.id.as_str();
+    let digest = credentials_digest(store, id, &key.secret);
+    let (observation, verdict) = Observation::compare(store, node, secret_subject(id), digest).await?;
+    let is_change = is_first_to_change || matches!(verdict, Verdict::Changed(_));
+    match (has_secret, is_change) {
         (true, _) => {}
-        (false, Verdict::Changed(_)) => {
+        (false, true) => {
             let result = store
                 .access_keys
                 .import_secret(key.id.as_str(), &key.secret, Arrival::Local)
@@ -348,12 +369,17 @@ async fn apply_secret(store: &ClusterStore, node: &str, key: &NewKey, deferred: 
             let details = json!({ "id": key.id.as_str() });
             audit::automatic(SECRET_ACCESS_KEY, "change the secret of the first access key", details);
         }
-        (false, Verdict::Nothing | Verdict::FirstValue) => tracing::warn!(
+        (false, false) => tracing::warn!(
             id = %key.id,
             "{SECRET_ACCESS_KEY} was ignored, because the access key has got another secret from a command or another \
              node, or before an upgrade; the variable takes effect when you give it a new value"
         ),
     }
+    let observation = if is_change {
+        observation.into_change()
+    } else {
+        observation
+    };
     deferred.record(store, observation).await;
     Ok(())
 }

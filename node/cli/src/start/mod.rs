@@ -15,6 +15,7 @@ pub mod node;
 pub(crate) mod peer_listener;
 pub mod preflight;
 pub(crate) mod provisional;
+mod replaced_keys;
 pub(crate) mod runtime;
 pub(crate) mod salvage;
 mod secret_catch_up;

@@ -52,6 +52,27 @@ struct History {
     nodes: BTreeMap<String, String>,
 }
 
+fn digest(store: &ClusterStore, text: &str) -> String {
+    store.secret_digest(text).chars().take(DIGEST_DIGITS).collect()
+}
+
+/// Whether a variable had a value, and the empty one took effect last.
+pub(super) async fn is_unset(store: &ClusterStore, subject: &str) -> Result<bool, StoreError> {
+    let history = store.entry(KIND, subject).await?.as_ref().map(History::of);
+    Ok(history.is_some_and(|history| history.value.is_empty() && !history.digests.is_empty()))
+}
+
+/// The subjects for which `node` has recorded a value, each with the value that took effect last.
+pub(super) async fn subjects_of(store: &ClusterStore, node: &str) -> Result<BTreeMap<String, String>, StoreError> {
+    let entries = store.entries(KIND).await?;
+    let node = digest(store, node);
+    let subjects = entries.into_iter().filter_map(|(subject, text)| {
+        let history: History = serde_json::from_slice(&text).ok()?;
+        history.nodes.contains_key(&node).then_some((subject, history.value))
+    });
+    Ok(subjects.collect())
+}
+
 impl Observation {
     /// Compares the value on `node` with the cluster's record. The caller acts on the verdict, and then calls
     /// [`record`](Self::record), so that an interrupted change is repeated.
@@ -61,11 +82,10 @@ impl Observation {
         subject: String,
         value: String,
     ) -> Result<(Observation, Verdict), StoreError> {
-        let digest = |text: &str| store.secret_digest(text).chars().take(DIGEST_DIGITS).collect();
         let history = store.entry(KIND, &subject).await?.as_ref().map(History::of);
         let mut observation = Observation {
-            digest: digest(&value),
-            node: digest(node),
+            digest: digest(store, &value),
+            node: digest(store, node),
             subject,
             value,
             is_change: false,
@@ -73,6 +93,14 @@ impl Observation {
         let verdict = observation.verdict(history);
         observation.is_change = matches!(verdict, Verdict::Changed(_));
         Ok((observation, verdict))
+    }
+
+    /// The same observation, for a value that takes effect whatever the verdict was.
+    pub(super) fn into_change(self) -> Observation {
+        Observation {
+            is_change: true,
+            ..self
+        }
     }
 
     fn verdict(&self, history: Option<History>) -> Verdict {
