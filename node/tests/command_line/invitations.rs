@@ -45,3 +45,17 @@ fn invitation_with_another_address_admits_a_machine_that_cannot_reach_the_config
     assert!(String::from_utf8_lossy(&output.stderr).contains("only on this machine"));
     assert!(fails(2, &invite("https://localhost")).contains("HOST or HOST:PORT"));
 }
+
+#[test]
+fn node_that_joins_in_the_foreground_does_not_show_its_invitation() {
+    let home = tempfile::tempdir().unwrap();
+    let (_first, output) = start(home.path(), "home", &["up"]);
+    // A line break in a message splits the invitation into several arguments.
+    let (secret, rest) = invitation(&output).split_at(32);
+    let (second, output) = start(home.path(), "office", &["join", secret, "--yes", rest]);
+    assert!(output.contains("1 more machine can join"), "{output}");
+    let path = format!("/proc/{}/cmdline", second.id().unwrap().as_raw_nonzero());
+    let arguments = std::fs::read_to_string(path).unwrap();
+    assert!(arguments.contains("\0join\0--yes\0--data\0"), "{arguments:?}");
+    assert!(!arguments.contains(secret), "{arguments:?}");
+}

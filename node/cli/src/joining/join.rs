@@ -3,6 +3,8 @@
 //! A *newcomer* is a node that joins with an invitation, and the *welcome* is the inviting node's reply to it.
 
 use std::error::Error;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
@@ -87,22 +89,19 @@ pub(crate) struct Admission {
 }
 
 impl Join {
-    /// Presents the invitation, and writes the files of the node.
+    /// Presents the invitation in `TRELLIS_JOIN`, and writes the files of the node.
     #[boxed(?Send)]
     pub(crate) async fn write_files(&self, messages: &mut Messages) -> Result<Admission, Box<dyn Error + Send + Sync>> {
         let Join {
-            invitation,
+            invitation: _,
             zone,
             replace,
             witness,
             yes,
             machine,
         } = self;
-        let invitation = (!invitation.is_empty()).then(|| invitation.join(" ").parse::<Invitation>());
-        let invitation =
-            invitation.map(|parsed| parsed.unwrap_or_else(|error| exit_with_usage_error(&error.to_string())));
         let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
-        let invitation = invitation.map_or_else(|| invitation_from(&setup.variables), Ok)?;
+        let invitation = invitation_from(&setup.variables)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
         let mut newcomer = machine.newcomer(&env, &installation, announced_zone)?;
@@ -167,6 +166,9 @@ impl Join {
     }
 
     pub(crate) fn run(self) -> CliResult {
+        if !self.invitation.is_empty() {
+            return restart_without_argument(&self.invitation);
+        }
         let (runtime, mut messages) = (runtime()?, Messages::default());
         let _entered = runtime.enter();
         let Admission {
@@ -201,6 +203,28 @@ impl Join {
             Ok(())
         })
     }
+}
+
+/// Replaces this process with the same command, which has the invitation in `TRELLIS_JOIN` instead of in the arguments
+/// `words`. Every user of the machine can read the arguments of a process, but not its environment.
+fn restart_without_argument(words: &[String]) -> CliResult {
+    let invitation = words.join(" ").parse::<Invitation>();
+    let invitation = invitation.unwrap_or_else(|error| exit_with_usage_error(&error.to_string()));
+    let mut words = words.iter().peekable();
+    let options = std::env::args_os()
+        .skip_while(|argument| argument != "join")
+        .skip(1)
+        .filter(|argument| words.next_if(|word| argument == word.as_str()).is_none());
+    let error = match std::env::current_exe() {
+        Ok(binary) => Command::new(binary)
+            .arg("join")
+            .args(options)
+            .env(JOIN, invitation.to_string())
+            .env_remove(format!("{JOIN}_FILE"))
+            .exec(),
+        Err(error) => error,
+    };
+    Err(format!("cannot remove the invitation from the process list: {error}; put it in {JOIN} instead").into())
 }
 
 fn invitation_from(variables: &Variables) -> Result<Invitation, ConfigError> {
