@@ -7,10 +7,12 @@
 //! This crate is internal: its interface can change in any release.
 
 pub mod arn;
+mod assume_role;
 mod diagnosis;
 mod error;
 mod iam;
 mod jwt;
+mod open_roles;
 mod providers;
 mod roles;
 mod sign_in;
@@ -32,6 +34,7 @@ use trellis_store::common::support::CoordinatorExt;
 pub use diagnosis::{TokenCheck, TokenTest, TokenTestReport};
 pub use error::IdentityError;
 pub use jwt::Claims;
+pub use open_roles::{OpenRole, RoleTrust};
 use providers::ProviderState;
 pub use providers::transport::{Connector, Fetched, Transport};
 pub use providers::{

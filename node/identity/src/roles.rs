@@ -1,21 +1,20 @@
 //! Roles. The store keeps a role as an access key, with the data that this module defines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use trellis_s3api::access::identity::{Context, Identity as KeyIdentity, authorize_service};
 use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::front::query_protocol::{QueryError, QueryRequest};
 use trellis_s3api::session::{DURATION_DEFAULT_S, DURATION_MAX_S, DURATION_MIN_S};
-use trellis_s3api::store::ObjectStore;
 use trellis_store::access::identity::{Attachments, Role as StoredRole};
 use trellis_store::{KeyRights, KeySummary};
 
 use crate::jwt::quoted;
-use crate::sts::{OWN_KEY_ROLE, is_own_key};
+use crate::open_roles::{RoleTrust, settings_of};
+use crate::sts::OWN_KEY_ROLE;
 use crate::trust::{self, Applicant, TrustPolicy};
 use crate::{Identity, IdentityError, Provider, arn};
 
@@ -78,6 +77,9 @@ pub struct NewRole {
     /// The groups to join.
     #[serde(default)]
     pub groups: BTreeSet<String>,
+    /// Whether the request restores a backup, whose operator roles and mapped roles may admit all users of a provider.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore: bool,
 }
 
 /// A request to create a role with the ID that it had in another cluster, so that policies and ACLs with that ID keep their effect.
@@ -121,6 +123,9 @@ pub struct RoleChange {
     pub policies: Option<BTreeSet<String>>,
     /// The complete list of groups.
     pub groups: Option<BTreeSet<String>>,
+    /// Whether the request restores a backup, whose operator roles and mapped roles may admit all users of a provider.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore: bool,
 }
 
 /// What the row of a role stores in addition to a key's fields. Fields of a later release could restrict the role, so
@@ -214,7 +219,7 @@ impl Role {
         })
     }
 
-    fn denial(&self, reason: &str) -> IdentityError {
+    pub(crate) fn denial(&self, reason: &str) -> IdentityError {
         IdentityError::Denied(format!("role {}: {reason}", self.name))
     }
 
@@ -269,6 +274,15 @@ impl Identity {
                 request.name, key.id
             )));
         }
+        if !request.restore {
+            let trust = RoleTrust {
+                name: &request.name,
+                trust_policy: &request.trust_policy,
+                operator: request.operator,
+            };
+            let providers = self.providers_within(Duration::ZERO).await?;
+            (trust.check_change(&settings_of(&providers), None, &[])).map_err(IdentityError::MalformedPolicy)?;
+        }
         let data = RoleData {
             trusted_keys: resolve_trusted_keys(&request.trust_policy, &keys)?,
             trust_policy: request.trust_policy,
@@ -293,7 +307,11 @@ impl Identity {
 
     /// Changes a role in one atomic step. Its sessions stay valid.
     pub async fn change_role(&self, name: &str, change: RoleChange) -> Result<Role, IdentityError> {
-        let role = self.role(name).await?;
+        self.change_role_with_id(&self.role(name).await?.id, change).await
+    }
+
+    /// Like [`Self::change_role`], for the ID that the role has as an access key.
+    pub async fn change_role_with_id(&self, id: &str, change: RoleChange) -> Result<Role, IdentityError> {
         (change.max_duration_s.map_or(Ok(()), check_max_duration)).map_err(IdentityError::Invalid)?;
         let trusted_keys = match &change.trust_policy {
             Some(text) => Some(resolve_trusted_keys(
@@ -302,7 +320,23 @@ impl Identity {
             )?),
             None => None,
         };
+        let providers = self.providers_within(Duration::ZERO).await?;
+        let providers = settings_of(&providers);
+        let rejection = OnceLock::new();
         let apply = |stored: &mut StoredRole| {
+            // The check uses the row that is replaced, so that two concurrent changes cannot open the role together.
+            let previous = Role::from(stored.clone());
+            let trust = RoleTrust {
+                name: &previous.name,
+                trust_policy: change.trust_policy.as_ref().unwrap_or(&previous.trust_policy),
+                operator: change.operator.unwrap_or(previous.operator),
+            };
+            if !change.restore
+                && let Err(problem) = trust.check_change(&providers, Some(previous.trust()), &providers)
+            {
+                rejection.get_or_init(|| problem);
+                return;
+            }
             if let Some((text, keys)) = change.trust_policy.as_ref().zip(trusted_keys.as_ref()) {
                 stored.data["trust_policy"] = text.as_str().into();
                 stored.data["trusted_keys"] = serde_json::json!(keys);
@@ -320,7 +354,11 @@ impl Identity {
                 attachments.groups.clone_from(groups);
             }
         };
-        Ok(Role::changed(self.store().change_role(&role.id, &apply).await?))
+        let result = self.store().change_role(id, &apply).await;
+        match rejection.get() {
+            Some(problem) => Err(IdentityError::MalformedPolicy(problem.clone())),
+            None => Ok(Role::changed(result?)),
+        }
     }
 
     /// Ends all sessions of a role. Callers that the role trusts can start new ones.
@@ -346,68 +384,6 @@ impl Identity {
         role.ok_or_else(|| IdentityError::Denied(format!("there is no role {}", quoted(reference))))
     }
 
-    /// The role that an AssumeRole request names, if the access key that signed the request may assume it.
-    pub(crate) async fn role_for_key(&self, role_arn: &str, request: &QueryRequest) -> Result<Role, QueryError> {
-        let signer = request.signer.as_ref();
-        let signer = signer.ok_or_else(|| QueryError::access_denied("Sign the request with an access key."))?;
-        let (caller, values) = ((&signer.key, signer.identity.as_deref()), condition_values(request));
-        let result = self.authorize_key(role_arn, caller, &request.context, &values).await;
-        let log = |error: &IdentityError| self.log_rejection("AssumeRole", signer.key.as_str(), request.address, error);
-        Ok(result.inspect_err(log)?.0)
-    }
-
-    /// Decides an AssumeRole request without issuing a session, and returns the reason why it is allowed. `None` means
-    /// that `reference` stands for the key itself, which has no trust policy.
-    pub async fn explain_assume_role(
-        &self,
-        key: &AccessKey,
-        reference: &str,
-        context: &Context,
-    ) -> Result<Option<String>, IdentityError> {
-        if reference.is_empty() || is_own_key(reference) {
-            return Ok(None);
-        }
-        let unusable =
-            || IdentityError::Denied("the access key is disabled, suspended or expired, or is a role".to_owned());
-        let signer = self.store().signer(key).await?.ok_or_else(unusable)?;
-        let caller = (key, signer.identity.as_deref());
-        let (role, statement) = self.authorize_key(reference, caller, context, &context.values).await?;
-        if self.store().session_parent(&AccessKey(role.id)).await?.is_none() {
-            return Err(IdentityError::Denied("the role is disabled or has expired".to_owned()));
-        }
-        Ok(Some(format!("{statement} of the trust policy allows the request")))
-    }
-
-    /// The role, and the statement of its trust policy that allows the key. `values` are for the conditions of that policy.
-    async fn authorize_key(
-        &self,
-        role_arn: &str,
-        (key, identity): (&AccessKey, Option<&KeyIdentity>),
-        context: &Context,
-        values: &[(String, String)],
-    ) -> Result<(Role, String), IdentityError> {
-        let role = self.requested_role(role_arn).await?;
-        let applicant = Applicant::Key {
-            id: key.as_str(),
-            trusted_keys: &role.trusted_keys,
-        };
-        let statement = role.check_trust(applicant, values)?;
-        if let Some(parent) = identity.and_then(|identity| identity.parent.as_deref()) {
-            let (id, trusted_keys) = (parent.id.as_str(), &role.trusted_keys);
-            let result = role
-                .policy()?
-                .check_denials(Applicant::Key { id, trusted_keys }, values);
-            result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
-        }
-        authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::Denied)?;
-        let key = self.store().access_keys.key_uncached(key).await?;
-        if key.is_none_or(|key| key.parent.is_some()) {
-            let reason = "a key that a bucket owner has created is limited to that bucket, and cannot assume a role";
-            return Err(IdentityError::Denied(reason.to_owned()));
-        }
-        Ok((role, statement))
-    }
-
     /// The cache only supplies the ID for the name. The role is read from a quorum, so that no session starts under a
     /// trust policy that has been replaced.
     async fn find_role(&self, name: &str) -> Result<Option<Role>, StoreError> {
@@ -423,7 +399,7 @@ impl Identity {
         Ok(None)
     }
 
-    async fn scan_roles(&self) -> Result<Vec<Role>, StoreError> {
+    pub(crate) async fn scan_roles(&self) -> Result<Vec<Role>, StoreError> {
         Ok(self.store().roles().await?.into_iter().map(Role::from).collect())
     }
 }
@@ -432,15 +408,6 @@ impl RoleData {
     fn to_json(&self) -> Value {
         serde_json::to_value(self).expect("all of its keys are strings")
     }
-}
-
-/// The values of the condition keys of a request for a session.
-pub(crate) fn condition_values(request: &QueryRequest) -> Vec<(String, String)> {
-    let parameters = ["ExternalId", "RoleSessionName"].into_iter().filter_map(|name| {
-        let value = request.parameters.get(name)?;
-        Some((format!("sts:{name}"), value.to_owned()))
-    });
-    request.context.values.iter().cloned().chain(parameters).collect()
 }
 
 fn check_max_duration(seconds: u64) -> Result<(), String> {

@@ -11,8 +11,8 @@ use trellis_s3api::bucket::AccessKey;
 use trellis_s3api::front::query_protocol::{QueryError, QueryRequest, Xml, iso_time};
 use trellis_s3api::session::{DURATION_DEFAULT_S, Session, Source};
 
+use crate::assume_role::condition_values;
 use crate::jwt::{self, Claims, Token};
-use crate::roles::condition_values;
 use crate::trust::Applicant;
 use crate::{Identity, IdentityError, Provider, Role, arn, sts};
 

@@ -157,9 +157,10 @@ export function identityChecks(browser, page, address, run) {
       await dialog.getByLabel("Start from an example").selectOption("Every user of example");
       await field(POLICY).check();
       await dialog.getByLabel("Operator:").check();
+      await button("Save", dialog).click();
+      await dialog.getByRole("alert").getByText("become an operator").waitFor();
+      await dialog.getByLabel("Operator:").uncheck();
       await submit();
-      await page.getByRole("alert").getByText("become an operator").waitFor();
-      await admin("POST", "/v1/roles/people", { operator: false });
 
       await tab("Providers");
       await button("Test example").click();

@@ -22,9 +22,10 @@ use serde::de::DeserializeOwned;
 use trellis_cluster::{self as cluster, Coordinator};
 use trellis_config::membership::Hint;
 use trellis_env::boxed;
+use trellis_identity::RoleChange;
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_spec::layout::Layout;
-use trellis_store::{Arrival, KeyRights};
+use trellis_store::{Arrival, KeyError, KeyRights};
 
 use crate::error::{AdminError, admin_error};
 use crate::layout;
@@ -439,6 +440,17 @@ pub(crate) fn percent_decode(segment: &str) -> Cow<'_, str> {
 async fn change_key(context: &AdminContext, id: &str, request: &NewKeyRights) -> Result<Bytes, AdminError> {
     let store = context.store();
     let mut updated_key = None;
+    if request.operator == Some(true) && store.role_with_id(id).await?.is_some() {
+        // Whether a role may become an operator depends on its trust policy.
+        let change = RoleChange {
+            creates_buckets: request.creates_buckets,
+            operator: request.operator,
+            ..RoleChange::default()
+        };
+        context.identity().change_role_with_id(id, change).await?;
+        let role = store.role_with_id(id).await?;
+        return Ok(to_json(&role.ok_or_else(|| KeyError::NoSuchKey(id.to_owned()))?.key));
+    }
     if let Some(creates_buckets) = request.creates_buckets {
         updated_key = Some(store.access_keys.set_creates_buckets(id, creates_buckets).await?);
     }

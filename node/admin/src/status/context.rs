@@ -23,7 +23,7 @@ use trellis_cluster::{Coordinator, LayoutSnapshot, PeerTrust, ReplicaReport};
 use trellis_config::membership::Membership;
 use trellis_config::membership::joining::Invitations;
 use trellis_env::{CollectTree, Env};
-use trellis_identity::Identity;
+use trellis_identity::{Identity, OpenRole};
 use trellis_link::{Mesh, PeerId, PeerStatus, RelayedLink, fanout};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::front::Health;
@@ -139,6 +139,8 @@ struct Inner {
     routes: Mutex<Routes>,
     /// The records of backups when they were last read.
     backups: Mutex<Option<Vec<BackupReport>>>,
+    /// The open roles when they were last read.
+    open_roles: Mutex<Vec<OpenRole>>,
     /// The layout that was last examined, and its problems.
     layout_problems: Mutex<(LayoutVersion, Vec<Problem>)>,
 }
@@ -160,6 +162,7 @@ impl AdminContext {
             probes: Default::default(),
             routes: Mutex::default(),
             backups: Mutex::new(None),
+            open_roles: Mutex::default(),
             layout_problems: Mutex::default(),
             components,
         };

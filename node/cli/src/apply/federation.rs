@@ -19,6 +19,7 @@ use super::file::{DeclaredKey, DeclaredState, DocumentSource};
 use super::inputs::Inputs;
 use super::inputs::json_object;
 use super::key_state::{DeclaredExpiry, DeclaredRate};
+use super::open_roles;
 use super::plan::{CurrentState, PlanError, check_unique, rejected};
 use super::policies::{check_groups, is_same_json};
 use crate::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
@@ -75,15 +76,20 @@ pub(super) struct DeclaredRole {
 pub(super) struct FederationInputs {
     providers: BTreeMap<String, Overlay>,
     pub(super) trust_policies: BTreeMap<String, String>,
+    /// Whether the declarations are from a backup, and so may have [open roles](super::open_roles).
+    pub(super) is_restore: bool,
 }
 
 /// The providers and roles of a cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CurrentFederation {
-    providers: Vec<ProviderReport>,
+    pub(super) providers: Vec<ProviderReport>,
     /// The names of the providers whose secrets differ from the declared ones.
     other_secrets: BTreeSet<String>,
+    /// The roles to compare with the declared ones. Empty if there are none of those.
     pub(super) roles: Vec<Role>,
+    /// All roles, exactly as they are stored.
+    pub(super) stored_roles: Vec<Role>,
 }
 
 /// One step of a plan. A change lists the properties that differ.
@@ -184,11 +190,13 @@ impl CurrentFederation {
     /// with a node that has no such routes.
     pub(super) async fn read(node: &mut Client, inputs: &FederationInputs) -> Result<CurrentFederation, ClientError> {
         let mut current = CurrentFederation::default();
-        if !inputs.trust_policies.is_empty() {
-            current.roles = node.get("/v1/roles").await?;
+        if inputs.trust_policies.is_empty() && inputs.providers.is_empty() {
+            return Ok(current);
         }
-        if !inputs.providers.is_empty() {
-            current.providers = node.get("/v1/providers").await?;
+        current.providers = node.get("/v1/providers").await?;
+        current.stored_roles = node.get("/v1/roles").await?;
+        if !inputs.trust_policies.is_empty() {
+            current.roles.clone_from(&current.stored_roles);
         }
         for ProviderReport { name, settings, .. } in &current.providers {
             let Some(overlay) = inputs.providers.get(name) else {
@@ -198,6 +206,7 @@ impl CurrentFederation {
                 settings: settings.clone(),
                 client_secret: overlay.client_secret.clone(),
                 bearer_token: overlay.bearer_token.clone(),
+                restore: false,
             };
             let is_same: bool = node.post(&format!("{}/check", provider::path(name)), &secrets).await?;
             if !is_same {
@@ -245,6 +254,7 @@ pub(super) fn plan(
         let edit = plan_role(role, inputs, declared, current);
         edits.extend(edit.map_err(|problem| rejected(format!("role {}: {problem}", role.name)))?);
     }
+    open_roles::review(&mut edits, &current.federation, inputs.federation.is_restore).map_err(rejected)?;
     Ok(edits)
 }
 

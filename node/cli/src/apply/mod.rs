@@ -14,6 +14,7 @@ mod key_state;
 mod keys;
 mod literals;
 mod new_cluster;
+mod open_roles;
 mod plan;
 mod policies;
 pub(super) mod restore;
@@ -97,7 +98,8 @@ impl Apply {
         if for_restore {
             declared.postpone_rules();
         }
-        let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        let mut inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        inputs.federation.is_restore = for_restore;
         let secrets = secrets.unwrap_or_else(|| file.with_extension("credentials"));
         admin.with_node(async |mut node| {
             let current = read_current_state(&mut node, &declared, &inputs).await?;

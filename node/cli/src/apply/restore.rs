@@ -68,7 +68,8 @@ impl Declaration {
         let declared = part_for(stage, complete.clone(), |bucket, setting| {
             restore.covers_setting(bucket, setting)
         });
-        let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        let mut inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
+        inputs.federation.is_restore = true;
         Ok(Declaration {
             stage,
             snapshot_ms: restore.summary.time_ms,

@@ -367,9 +367,6 @@ impl PermissionChange {
         admin.with_node(async |mut node| {
             let path = format!("/v1/keys/{}/rights", url_encode(&id));
             let key: KeySummary = node.post(&path, &request).await?;
-            if key.operator {
-                super::role::print_warnings(&mut node, |role| role.id == key.id).await;
-            }
             admin.print(&key, |key| {
                 let creates = match key.creates_buckets {
                     true => "may create buckets",

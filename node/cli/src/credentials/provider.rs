@@ -310,6 +310,7 @@ impl Overlay {
             settings,
             client_secret: self.client_secret,
             bearer_token: self.bearer_token,
+            restore: false,
         })
     }
 

@@ -92,7 +92,7 @@ struct RoleOptions {
     /// Let sessions create buckets. All sessions of the role share these buckets.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     creates_buckets: Option<bool>,
-    /// Give sessions without a session policy full access to the admin API.
+    /// Give sessions without a session policy full access to the admin API. With a provider, this needs --subject or --claim.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     operator: Option<bool>,
 }
@@ -184,6 +184,7 @@ impl RoleOptions {
             operator: self.operator,
             policies: names(self.policy),
             groups: names(self.group),
+            restore: false,
         })
     }
 
@@ -218,7 +219,7 @@ impl RoleOptions {
             if !patterns.is_empty() {
                 statement["Condition"] = json!({ "StringLike": patterns });
             } else if provider.settings.client_id.is_none() && self.operator != Some(true) {
-                // Only for single sign-on is it usual to admit everyone. The node reports an open operator role.
+                // Only for single sign-on is it usual to admit everyone. The node rejects an open operator role.
                 note(format!(
                     "warning: this trust policy admits every user and workload that can get a token from {name}; to \
                      select some, add --subject or --claim"
@@ -264,6 +265,7 @@ pub(crate) fn new_role(name: String, properties: RoleChange) -> NewRole {
         operator: properties.operator.unwrap_or_default(),
         policies: properties.policies.unwrap_or_default(),
         groups: properties.groups.unwrap_or_default(),
+        restore: properties.restore,
     }
 }
 

@@ -34,6 +34,9 @@ pub struct NewProvider {
     /// The bearer token with which nodes fetch the discovery document and the keys. It is never shown again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<ProviderSecret>,
+    /// Whether the request restores a backup, whose operator roles and mapped roles may admit all users of a provider.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore: bool,
 }
 
 /// A request to replace the settings of a provider.
@@ -49,6 +52,9 @@ pub struct ProviderChange {
     /// The new bearer token. If it is absent, the current one is kept. An empty string removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<ProviderSecret>,
+    /// Whether the request restores a backup, whose operator roles and mapped roles may admit all users of a provider.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore: bool,
 }
 
 /// A provider, without its secrets.
@@ -107,6 +113,7 @@ impl ProviderChange {
             settings: self.settings,
             client_secret: self.client_secret,
             bearer_token: self.bearer_token,
+            restore: self.restore,
         }
     }
 }

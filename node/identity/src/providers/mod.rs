@@ -147,6 +147,7 @@ impl Identity {
                 "a cluster can have at most {PROVIDERS_MAX} providers; remove one first"
             )));
         }
+        self.check_mappings(&request, None).await?;
         self.store().enter_identity_format().await?;
         let provider = Provider {
             name: request.name.clone(),
@@ -171,6 +172,7 @@ impl Identity {
         }
         let request = change.with_name(name.to_owned());
         self.validate_provider(&request).await?;
+        self.check_mappings(&request, Some(&provider.settings)).await?;
         self.save_provider(provider, request, Some(entry)).await
     }
 

@@ -61,7 +61,8 @@ impl TrustPolicy {
         self.issuers().into_iter().filter_map(warning).collect()
     }
 
-    fn admits_everyone(&self, issuer: &str) -> bool {
+    /// Whether the policy allows the tokens of an issuer without selecting particular users.
+    pub(crate) fn admits_everyone(&self, issuer: &str) -> bool {
         let claims = &Claims::new();
         let applies = |statement: &&Statement| {
             statement.names(Applicant::WebIdentity { issuer, claims })

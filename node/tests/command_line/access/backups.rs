@@ -371,3 +371,26 @@ fn restore_skips_a_rotated_secret() {
         assert_eq!(node.s3.send(&leaked, "GET /photos/cat", "").status, 403);
     }
 }
+
+#[test]
+fn restore_accepts_an_operator_role_that_admits_all_users() {
+    let disk = tempfile::tempdir().unwrap();
+    let node = Machine::start(&disk, &OLD_FIRST_KEY);
+    let trust = json!({ "Statement": {
+        "Effect": "Allow", "Action": "sts:*", "Principal": { "Federated": "arn:aws:iam:::oidc-provider/id.invalid" },
+    } });
+    let file = node.path("roles.toml");
+    fs::write(
+        &file,
+        format!("[[role]]\nname = 'admins'\noperator = true\ntrust_policy = '{trust}'"),
+    )
+    .unwrap();
+    node.admin(&format!("apply {} --for-restore", text(&file)));
+    node.send(&node.key_in("credentials.env"), "PUT /photos", "");
+    node.back_up();
+    for change in ["role set admins --operator=false", "role delete admins"] {
+        node.admin(change);
+        node.backup(0, "restore ./repository --yes --settings --overwrite");
+        assert_eq!(node.admin("role show admins")["operator"], true, "{change}");
+    }
+}

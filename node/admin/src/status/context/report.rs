@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join3, join4};
+use futures_util::future::{join, join3, join5};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::transition::adoption::are_irreplaceable;
 use trellis_cluster::{self as cluster, Coordinator, LayoutSnapshot, Reason, Redundancy};
 use trellis_config::partitions;
 use trellis_env::{CollectTree, boxed};
+use trellis_identity::OpenRole;
 use trellis_s3api::front::{Health, WallTime};
 use trellis_s3api::object::hex;
 use trellis_spec::layout::{Knowledge, Layout};
@@ -146,6 +147,23 @@ impl AdminContext {
         backups.iter().flatten().filter_map(problem).collect()
     }
 
+    /// The roles that admit more users than they are meant for. If they cannot be read, the previous ones apply.
+    async fn role_problems(&self, has_quorum: bool) -> Vec<Problem> {
+        let env = &self.inner.components.env;
+        if has_quorum
+            && let Ok(Ok(roles)) = env
+                .timeout(RECORDS_TIMEOUT, Box::pin(self.identity().open_roles()))
+                .await
+        {
+            *self.inner.open_roles.lock() = roles;
+        }
+        let roles = self.inner.open_roles.lock();
+        let problem = |open: &OpenRole| {
+            Problem::new(ProblemCode::RoleOpen, open.summary(), open.action()).about(open.role.clone())
+        };
+        roles.iter().map(problem).collect()
+    }
+
     /// The protection that another layout would add. It is determined once for each layout.
     async fn layout_problems(&self, has_quorum: bool) -> Vec<Problem> {
         let snapshot = self.layouts();
@@ -167,11 +185,12 @@ impl AdminContext {
 
     /// The problems that do not follow from a survey.
     async fn other_problems(&self, has_quorum: bool, needs_adoption: bool) -> Vec<Problem> {
-        let (mut problems, rotation, layout, backups) = join4(
+        let (mut problems, rotation, layout, backups, roles) = join5(
             self.logged_problems(),
             self.rotation_problems(),
             self.layout_problems(has_quorum),
             self.backup_problems(has_quorum),
+            self.role_problems(has_quorum),
         )
         .await;
         // Its advice to replace the node is wrong if an adoption is needed.
@@ -184,7 +203,7 @@ impl AdminContext {
                 Exclusion::of_rejection(cause).action,
             )
         }));
-        problems.extend([self.certificate_problems(), rotation, layout, backups].concat());
+        problems.extend([self.certificate_problems(), rotation, layout, backups, roles].concat());
         problems.extend(crate::notify::failures(self).into_iter().map(|(name, summary)| {
             let action =
                 format!("check the service and the nodes' internet access, then run `trellis notify test {name}`");

@@ -148,6 +148,8 @@ codes! {
     BackupOld = "backup-old", Warning, Warning, Cluster;
     /// Deliveries to a destination of notifications keep failing.
     NotificationFailing = "notification-failing", Warning, Warning, Cluster;
+    /// Every user of a provider can assume an operator role, or a role that is mapped to a group.
+    RoleOpen = "role-open", Warning, Warning, Cluster;
     /// The clock of another node is too far ahead of this node's.
     ClockAhead = "clock-ahead", Warning, Warning, Cluster;
     /// The clock of this node has jumped, or no majority confirms it.

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
+use super::super::Node;
 use super::super::client::Caller;
 use super::super::roles::session_of;
 use super::super::sessions::{element, policy};
 use super::{Fixture, assert_fails, caller_of, parse};
-use crate::support::trellis;
 
 impl Fixture {
     fn user(&self, claims: Value) -> Caller {
@@ -155,32 +155,104 @@ fn tokens_of_other_clients_and_unverified_addresses_grant_nothing() {
     );
 }
 
+/// A trust policy for the users of the provider `sso` whose group matches a pattern.
+fn trust_policy(node: &Node, group: &str) -> String {
+    let arn = node.json("provider show sso")["arn"].as_str().unwrap().to_owned();
+    let claim = format!("{}:groups", arn.split_once('/').unwrap().1);
+    let statement = json!({
+        "Effect": "Allow", "Action": "sts:*", "Principal": { "Federated": arn },
+        "Condition": { "StringLike": { claim: group } },
+    });
+    json!({ "Statement": statement }).to_string()
+}
+
+/// The roles that the status reports as open.
+fn open_roles(fixture: &Fixture) -> Vec<Value> {
+    let status = parse(&fixture.node.admin.send(&fixture.operator, "GET /v1/status", ""));
+    let problems = status["overall"]["problems"].as_array().unwrap().iter();
+    let problems = problems.filter(|problem| problem["code"] == "role-open");
+    problems.map(|problem| problem["subject"].clone()).collect()
+}
+
 #[test]
-fn each_change_that_leaves_all_users_operators_prints_a_warning() {
-    let Fixture { node, provider, .. } = Fixture::start();
-    let trust = json!({ "Statement": {
-        "Effect": "Allow", "Action": "sts:*", "Principal": { "Federated": node.json("provider show sso")["arn"] },
-    } });
-    let apply = node.apply_command(&format!(
-        "[[role]]\nname = 'all'\noperator = true\ntrust_policy = '{trust}'"
-    ));
-    let add = format!("provider add again --issuer {} --audience trellis", provider.url);
-    for (command, expected) in [
-        ("role set people --operator", false),
-        ("role set people --trust-provider sso --subject *", true),
-        ("key deny people --operator", false),
-        ("key allow people --operator", true),
-        (apply.as_str(), true),
-        ("provider remove sso", false),
-        (add.as_str(), true),
+fn no_change_opens_an_operator_role_or_a_mapped_role_to_all_users() {
+    let fixture = Fixture::start();
+    let (node, everyone) = (&fixture.node, trust_policy(&fixture.node, "*"));
+    node.run("role create all --trust-provider sso");
+    node.run("role create admins --trust-provider sso --claim groups=it --operator");
+    node.run("role create accounting --trust-provider sso --claim groups=finance");
+    node.run("provider set sso --map-role finance=accounting --map-role hr=later");
+    let state = || {
+        [
+            node.json("role list"),
+            node.json("provider show sso")["settings"].take(),
+        ]
+    };
+    let before = state();
+    let assert_rejected = |command: &str| {
+        let error = node.error(command);
+        assert!(error.contains("lets every user of"), "{command}: {error}");
+    };
+    for command in [
+        "role create new --trust-provider sso --operator",
+        "role create later --trust-provider sso",
+        "role set all --operator",
+        "key allow all --operator --create-buckets",
+        "role set admins --trust-provider sso --subject *",
+        "role set accounting --trust-provider sso",
+        "provider set sso --map-role finance=all",
     ] {
-        let output = trellis(&node.arguments(command)).output().unwrap();
-        let notes = String::from_utf8(output.stderr).unwrap();
-        assert!(
-            output.status.success() && notes.contains("become an operator") == expected,
-            "{command}: {notes}"
-        );
+        assert_rejected(command);
     }
+    let provider = format!("[[provider]]\nname = 'sso'\nissuer = '{}'\n", fixture.provider.url);
+    for declaration in [
+        format!("[[role]]\nname = 'new'\noperator = true\ntrust_policy = '{everyone}'"),
+        format!("[[role]]\nname = 'accounting'\ntrust_policy = '{everyone}'"),
+        format!("{provider}roles = [['it', 'all']]"),
+    ] {
+        assert_rejected(&node.apply_command(&format!("[[key]]\nname = 'unapplied'\n{declaration}")));
+    }
+    for (action, name, parameter) in [
+        ("CreateRole", "later", "AssumeRolePolicyDocument"),
+        ("UpdateAssumeRolePolicy", "admins", "PolicyDocument"),
+    ] {
+        let parameters = [("RoleName", name), (parameter, everyone.as_str())];
+        let response = node.call("iam", &fixture.operator, action, &parameters);
+        assert_fails(&response, 400, "lets every user of");
+    }
+    assert_eq!(state(), before);
+    assert!(!node.run("key list").contains("unapplied"));
+    assert!(open_roles(&fixture).is_empty());
+
+    // One file can restrict a role and map it, while it removes the mapping of another role and opens that.
+    let restricted = trust_policy(node, "it");
+    node.run(&node.apply_command(&format!(
+        "{provider}roles = [['it', 'all']]\n\
+         [[role]]\nname = 'accounting'\ntrust_policy = '{everyone}'\n\
+         [[role]]\nname = 'all'\ntrust_policy = '{restricted}'"
+    )));
+}
+
+#[test]
+fn restored_open_roles_are_a_problem_until_they_are_restricted() {
+    let fixture = Fixture::start();
+    let (node, everyone) = (&fixture.node, trust_policy(&fixture.node, "*"));
+    let apply = node.apply_command(&format!(
+        "[[provider]]\nname = 'sso'\nissuer = '{}'\nroles = [['finance', 'accounting']]\n\
+         [[role]]\nname = 'accounting'\ntrust_policy = '{everyone}'\n\
+         [[role]]\nname = 'admins'\noperator = true\ntrust_policy = '{everyone}'",
+        fixture.provider.url
+    ));
+    node.run(&format!("{apply} --for-restore"));
+    node.run(&apply);
+    node.run("role set admins --max-duration 2h");
+    node.run("provider set sso --keep-claim email");
+    assert_eq!(open_roles(&fixture), ["accounting", "admins"]);
+
+    node.run("role set admins --trust-provider sso --claim groups=it");
+    assert_eq!(open_roles(&fixture), ["accounting"]);
+    node.run("provider set sso --map-role=");
+    assert!(open_roles(&fixture).is_empty());
 }
 
 #[test]
