@@ -77,7 +77,8 @@ async fn later_delete_marker_hold_or_version_with_equal_content_is_a_conflict() 
 async fn copies_that_the_source_has_lost_are_removed() {
     let (source, destination) = stores(true).await;
     source.put("kept", &LEGAL_HOLD, "kept").await;
-    source.send("PUT", "kept", &ANNOTATION, &[], "old").await;
+    source.put("notes", &[], "kept").await;
+    source.send("PUT", "notes", &ANNOTATION, &[], "old").await;
     source.set("", "cors", SETTINGS[2].1).await;
     let expired = source.put("history", &[], "one").await;
     source.put("history", &[], "two").await;
@@ -87,7 +88,7 @@ async fn copies_that_the_source_has_lost_are_removed() {
     for id in [expired.as_str(), marker.header("x-amz-version-id").unwrap()] {
         source.send("DELETE", "history", &[("versionId", id)], &[], "").await;
     }
-    source.send("DELETE", "kept", &ANNOTATION, &[], "").await;
+    source.send("DELETE", "notes", &ANNOTATION, &[], "").await;
     source.send("DELETE", "", &[("cors", "")], &[], "").await;
     let no_hold = "<LegalHold><Status>OFF</Status></LegalHold>";
     source.set("kept", "legal-hold", no_hold).await;
@@ -100,7 +101,12 @@ async fn copies_that_the_source_has_lost_are_removed() {
     assert_eq!(complete(&source, &destination, deleting()).await.counts.deleted, 2);
     assert_eq!(destination.contents().await, source.contents().await);
     assert!(!destination.has_setting("cors").await);
-    assert!(!destination.text("kept", &[("annotation", "")]).await.contains("labels"));
+    assert!(
+        !destination
+            .text("notes", &[("annotation", "")])
+            .await
+            .contains("labels")
+    );
 }
 
 #[tokio::test]
