@@ -276,8 +276,8 @@ async fn versioning_that_a_client_has_suspended_is_not_enabled_again() {
 
 #[tokio::test]
 async fn encrypted_copy_with_an_unknown_outcome_is_no_conflict() {
-    let (source, destination) = stores(false).await;
-    destination.send("PUT", "", &[], &[], "").await;
+    let source = Store::with_bucket("source", false).await;
+    let destination = Store::with_bucket("destination", false).await;
     source.put("sse-a", &[KMS[0], ("x-amz-tagging", "a=b")], "one").await;
     let profile = destination.behind_proxy(fail_write(0, true)).await;
     let report = mirror(&source.profile, &profile, destination.with_ledger(options())).await;

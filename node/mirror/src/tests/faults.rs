@@ -14,8 +14,9 @@ use super::{KMS, MIB, assert_settled, stores};
 use crate::Loss;
 use crate::session::Session;
 
-/// The writes that mirror [`history`]: the bucket, two objects, an ACL, two markers, and three for an upload.
-const WRITES: usize = 9;
+/// The writes that mirror [`history`]: the bucket, the removal of its block, two objects, an ACL, two markers, and
+/// three for an upload.
+const WRITES: usize = 10;
 
 /// A source whose one key has every kind of version.
 async fn history() -> Store {

@@ -63,7 +63,8 @@ fn salvage_keeps_content_addressing_when_settings_are_lost() {
         let bucket = request.await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let request = cluster.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
-        assert_eq!(request.await.lost, ["the settings of bucket blobs"]);
+        let lost = ["the settings of bucket blobs", "the settings of bucket bucket"];
+        assert_eq!(request.await.lost, lost);
         let settings = cluster.nodes[0].store.buckets.settings_uncached(&bucket).await.unwrap();
         let initial = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, Some(DELETABLE));
         assert_eq!(*settings, initial);

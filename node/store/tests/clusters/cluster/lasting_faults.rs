@@ -14,6 +14,7 @@ use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_storage::Change;
 
+use super::corrupt_versions::is_in;
 use super::{Cluster, key};
 
 const BODY: Bytes = Bytes::from_static(&[7; 3000]);
@@ -40,8 +41,10 @@ async fn fill(simulation: &Simulation, cluster: &Cluster, nodes: &[usize]) {
     simulation.sleep(SECOND).await;
 }
 
+/// The number of inline bodies on a node, apart from the settings of the bucket.
 fn bodies(cluster: &Cluster, node: usize) -> usize {
-    cluster.physical_rows(node, INLINE_BODIES).len()
+    let rows = cluster.physical_rows(node, INLINE_BODIES);
+    rows.iter().filter(|(row, _)| !is_in(row, INLINE_BODIES, b'b')).count()
 }
 
 fn corrupt_middle(cluster: &Cluster, table: u8) {

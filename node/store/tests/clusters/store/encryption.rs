@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use trellis_cluster::common::keyspace::PREFIX_BYTES;
 use trellis_cluster::{ReplicaService, Scrub, Target};
 use trellis_env::Boxed;
 use trellis_env::simulation::Simulation;
@@ -308,8 +309,11 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
         // The reading node has altered inline bodies and no blocks, and one of its peers alters blocks.
         let rows = &cluster.stores[1].coordinator.replica.cells().rows;
         let bodies = rows.scan(&[INLINE_BODIES], &[INLINE_BODIES + 1], usize::MAX).unwrap();
-        assert_eq!(bodies.value.len(), 2);
-        for (key, body) in bodies.value.clone() {
+        // The settings of the bucket are an inline body too.
+        let mut encrypted = bodies.value.clone();
+        encrypted.retain(|(key, _)| key[PREFIX_BYTES] != b'b');
+        assert_eq!(encrypted.len(), 2);
+        for (key, body) in encrypted {
             let altered = [&[!body[0]][..], &body[1..]].concat();
             rows.apply(vec![(key, Change::Put(altered.into()))]).unwrap();
         }
