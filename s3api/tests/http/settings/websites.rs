@@ -364,7 +364,8 @@ async fn website_serves_only_what_a_policy_grants_to_anonymous_users() {
             all_denied,
         ),
         (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all_denied),
-        (json!("*"), "s3:*", "bucket", json!({}), all_denied),
+        // A visitor who may list the bucket learns which keys are missing, as through S3.
+        (json!("*"), "s3:*", "bucket", json!({}), [403, 404, 403, 404]),
         (
             json!("*"),
             "s3:GetObject",
