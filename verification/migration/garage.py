@@ -209,6 +209,7 @@ def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
     arguments = "new/objects old/out"
     report = mirror(workspace, arguments, status=INCOMPLETE)
     assert loss_names(report) == {"modification-times", "versions", "tags", "keys", "bucket-settings"}, report["losses"]
+    assert not old.admin(f"UpdateBucket?id={old.buckets['out']}", {})["websiteAccess"], "the private site is published"
     source, copy = snapshot.take(cluster.account, ["objects"]), snapshot.read_bucket(old.account, "out")
     snapshot.assert_no_unreported_difference(source, {"objects": copy}, report)
     current_keys = {key for key, history in source["objects"].histories.items() if history[-1]} - rejected_keys

@@ -113,6 +113,11 @@ impl Job {
         Ok(())
     }
 
+    /// Whether a website would serve the whole destination, although that of the source serves only public objects.
+    pub(super) fn would_website_publish_more(&self) -> bool {
+        self.destination.dialect == Some(Dialect::Garage) && self.source.dialect != Some(Dialect::Garage)
+    }
+
     fn is_destination_trellis(&self) -> bool {
         let destination = &self.destination;
         // A bucket is missing only in a dry run.

@@ -355,6 +355,14 @@ impl Job {
             self.lose_unless_recorded(setting, &obstacle);
             return Ok(false);
         }
+        let creates_website = setting.query == WEBSITE.query && existing.is_none();
+        if creates_website && self.would_website_publish_more() {
+            self.lose_setting(
+                setting,
+                "Garage would publish every object of the bucket; if that is intended, run `garage bucket website --allow`",
+            );
+            return Ok(false);
+        }
         if options.dry_run {
             // The destination may hold the same value in its own form.
             let is_missing = wanted
