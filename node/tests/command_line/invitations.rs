@@ -59,3 +59,18 @@ fn node_that_joins_in_the_foreground_does_not_show_its_invitation() {
     assert!(arguments.contains("\0join\0--yes\0--data\0"), "{arguments:?}");
     assert!(!arguments.contains(secret), "{arguments:?}");
 }
+
+#[test]
+fn join_in_the_foreground_is_rejected_if_sudo_would_show_its_invitation() {
+    let home = tempfile::tempdir().unwrap();
+    let (_first, output) = start(home.path(), "home", &["up"]);
+    let line = invitation(&output);
+    let data = home.path().join("office/data");
+    let mut command = trellis(&["join", line, "--zone", "office", "--data", text(&data)]);
+    command.env("SUDO_COMMAND", format!("/usr/bin/trellis join {line} --zone office"));
+    let output = command.output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains("sudo -i"), "{error}");
+    assert!(!data.exists());
+}

@@ -167,6 +167,14 @@ impl Join {
 
     pub(crate) fn run(self) -> CliResult {
         if !self.invitation.is_empty() {
+            let runs_node = !self.machine.prepare && !self.machine.uses_service();
+            if runs_node && is_shown_by_sudo(&self.invitation) {
+                return Err(
+                    "sudo would show the invitation to other users for as long as the node runs in the \
+                            foreground; run the command without sudo, or in a root shell (`sudo -i`)"
+                        .into(),
+                );
+            }
             return restart_without_argument(&self.invitation);
         }
         let (runtime, mut messages) = (runtime()?, Messages::default());
@@ -203,6 +211,11 @@ impl Join {
             Ok(())
         })
     }
+}
+
+/// Whether these words are in the arguments of a `sudo` process, which stays in the process list until this one exits.
+fn is_shown_by_sudo(words: &[String]) -> bool {
+    std::env::var("SUDO_COMMAND").is_ok_and(|command| words.iter().all(|word| command.contains(word.as_str())))
 }
 
 /// Replaces this process with the same command, which has the invitation in `TRELLIS_JOIN` instead of in the arguments
