@@ -175,7 +175,7 @@ pub fn layout_reply(choices: &mut Choices) -> Vec<u8> {
     encode(&choices.any::<LayoutResponse>()).to_vec()
 }
 
-/// Valid parts of a commit log, as seed inputs for [`log`].
+/// Valid parts of a commit log, as seed inputs for [`log()`].
 pub fn log_samples() -> Vec<Vec<u8>> {
     let salt = [7; 16];
     let header = SegmentHeader {
