@@ -968,8 +968,36 @@ flaws! {
     OldRevalidationJoined,
     /// A former owner does not drop a reference only because its version is dead.
     DeadVersionReleasesBlock,
-    /// A block is unused only if every owner has reported that it has no reference to it.
+    /// An owner that has not listed its references does not vote for the deletion of a block.
     SilentOwnerHasNoReference,
+    /// An owner deletes a marked block only on the evidence of a quorum.
+    OwnerTrustsMark,
+    /// A former owner deletes a marked block only on the evidence of a quorum.
+    FormerOwnerTrustsMark,
+    /// A comparison from before a block was marked is no evidence for its deletion.
+    InSyncTrustsMark,
+    /// The deletion of a block needs a majority of every active layout, not only of the newest.
+    DeletionQueriesNewestLayout,
+    /// The deletion of a block needs only a majority of the owners, not all of them.
+    DeletionNeedsAllOwners,
+    /// A listed reference whose version was proven dead does not prevent the deletion of a block.
+    DeadReferencePreventsDeletion,
+    /// A listed reference is discounted only if its version was proven dead before the request was sent.
+    LateProofDiscounts,
+    /// A truncated list of references is no vote for the deletion of a block.
+    TruncatedListVotes,
+    /// A node stores a live reference that another owner lists for one of its marked blocks.
+    LiveReferenceNotAdopted,
+    /// A block is deleted only if it still has the mark for which the evidence was collected.
+    EvidenceOutlivesMark,
+    /// A block is deleted only under the view in which the evidence was collected.
+    EvidenceOutlivesView,
+    /// A former owner deletes no block in a partition whose handover it had not finished at a forced layout.
+    ForceRetainsNothing,
+    /// A partition with a marked block is not recorded as cleared.
+    MarkedPartitionCleared,
+    /// A partition that a former owner has emptied is recorded as cleared, so that a later force retains nothing there.
+    EmptiedPartitionRetained,
     /// A node that retains a partition and owns it again keeps the references from before the force.
     RetainedReferenceCollected,
     /// A file without a reference is removed only after a forced layout, which an operator has confirmed.

@@ -19,7 +19,7 @@
 //!   has this ballot ([`Inquiry`], [`Dead`]). A dead version stays dead, so a node may drop the reference however late
 //!   it learns of it.
 //! - *Deleting the data.* Unreferenced data is deleted after a grace period, under the same lock that adds references
-//!   ([`removable`]).
+//!   ([`removable`]), if a quorum has listed no reference that may be live ([`ReferenceQuery`], [`Unused`]).
 //!
 //! Each replica queries the owning row itself and drops its own references. Proofs are never transmitted, so a lost
 //! message has no effect.
@@ -28,16 +28,19 @@
 //! the object's row holds a different value under a ballot later than every stamp that the upload's row recorded
 //! ([`DeadOwner`]).
 //!
-//! A forced layout can lose references. [`usage`] restores them, and removes the files that no row uses.
+//! A forced layout can lose references. [`usage`] restores them, and removes the files that no row uses. A former
+//! owner keeps its files after one ([`retains_blocks`]).
 
 mod dead_owner;
 mod grace;
 mod inquiry;
 mod relay;
 mod removal;
+mod retention;
 mod storing;
 mod sync;
 mod unreadable;
+mod unused;
 pub mod usage;
 
 pub use dead_owner::DeadOwner;
@@ -48,6 +51,8 @@ pub use removal::{
     DropOutcome, Mark, ReferenceState, UploadVerdict, drop_if_covered, drop_if_dead, drop_reference, removable,
     upload_verdict,
 };
+pub use retention::{BlockRecords, cleared_by_handover, retains_blocks};
 pub use storing::{Data, Placing, PlacingStatus, StoreEvent, StorePayload, StoreReply, StoreStep, Stored, Storing};
 pub use sync::{PulledReference, Pulling};
 pub use unreadable::UnreadableSince;
+pub use unused::{MarkedBlock, ReferenceQuery, Unused};

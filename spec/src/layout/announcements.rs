@@ -115,7 +115,13 @@ impl FromIterator<Announcement> for AnnouncementSet {
 /// Whether `node` permanently retains some of its former data of the partition. It does if it left at or before a
 /// forced layout that may have lost data there.
 pub fn retains_permanently(knowledge: &Knowledge, node: NodeId, partition: Partition) -> bool {
-    let mut oldest_first = knowledge.since(LayoutVersion::default());
+    retains_since(knowledge, node, partition, LayoutVersion::default())
+}
+
+/// Like [`retains_permanently`], but ignores the tenures that ended by the layout `cleared`.
+pub(crate) fn retains_since(knowledge: &Knowledge, node: NodeId, partition: Partition, cleared: LayoutVersion) -> bool {
+    // A force that follows a later tenure also follows the first one.
+    let mut oldest_first = knowledge.since(cleared);
     let first = oldest_first.find(|layout| layout.holds(node, partition));
     first.is_some_and(|first| is_retained(knowledge, node, partition, first.version))
 }

@@ -38,6 +38,7 @@ mod place_tests;
 #[cfg(test)]
 mod sync_tests;
 
+pub(crate) use announcements::retains_since;
 pub use announcements::{AnnouncementSet, retains_permanently};
 pub use create::{LayoutRequirements, barred, first, initial, successor};
 pub use elect::{
