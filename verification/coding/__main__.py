@@ -70,6 +70,7 @@ class Coding:
     def check_loss_preview(self) -> None:
         """The end of a return to copies is not recorded, so only a bucket that was never coded may count as safe."""
         survivor, *lost = self.sites.nodes
+        self.sites.wait_until_in_sync()
         survivor.must("layout", "config", "--erasure-code", "none", "--replication-factor", "1")
         self.sites.destroy(lost)
         force = ["layout", "force", "--epoch=99", "--allow-recently-seen", *(f"--lost={node.id}" for node in lost)]

@@ -372,13 +372,14 @@ fn layout_is_forced_only_if_necessary_and_confirmed() {
     let keys = json(&["key", "list", "--json", "--data", &own_dir]);
     let owner = keys[0]["id"].as_str().unwrap();
     ok(&["bucket", "create", "photos", "--owner", owner, "--data", &own_dir]);
+    ok(&["wait", "--data", &own_dir]);
     cluster.run(1, &["config", "--replication-factor", "1"]);
     let output = run(&[&second_id, &third_id], &[allow_recent]);
     let expected = ["1 of 3 storage nodes", "MAY BE LOST", "--version 2 --yes-lose-data"];
     assert_contains_all(&output, &expected);
     let buckets = [
         "names and access keys are kept, except",
-        "photos  stays readable; the latest writes",
+        "photos  stays readable as of 20",
     ];
     assert_contains_all(&output, &buckets);
     assert_eq!(cluster.json(1, &["show"])["version"], 1, "a preview changes nothing");

@@ -16,7 +16,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::{self as cluster, ElectError, ElectionResult};
 use trellis_env::CollectTree;
 use trellis_link::PeerId;
-use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout};
+use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout, SurvivingData};
 use trellis_spec::quorum::{NodeId, majority};
 
 use super::messages::{explain, join_short_ids, short_id};
@@ -28,7 +28,7 @@ use super::{
     newest,
 };
 use crate::error::{AdminError, admin_error};
-use crate::plan::{Draft, DraftError, UnrecoverableBlocks, losses, unsynced_partitions, unused_former_owners};
+use crate::plan::{Draft, DraftError, Survivors, UnrecoverableBlocks, losses, unused_former_owners};
 use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
 use crate::status::verdict::node_label;
@@ -238,7 +238,8 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let members = knowledge.newest_first().flat_map(|layout| &layout.members);
     let connected = members.filter(|member| context.is_connected(PeerId(member.key)));
     let connected = connected.map(|member| member.id).collect_tree();
-    let losses = losses(context.coordinator(), &draft.newest, &forced, &connected).await;
+    let survivors = Survivors::survey(context.coordinator(), &forced).await;
+    let losses = losses(context.coordinator(), &draft.newest, &survivors, &connected).await;
     let desired = factor::read(context, knowledge).await;
     let desired = desired
         .unwrap_or_else(|_| factor::upper_bound(knowledge))
@@ -256,7 +257,16 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
         losses,
     };
     report.preview.coding.notes.extend(unrecoverable.warnings());
-    report.preview.coding.notes.extend(unsynced_warning(context, &forced));
+    report
+        .preview
+        .coding
+        .notes
+        .extend(unsynced_warning(&survivors, &unrecoverable));
+    report
+        .preview
+        .coding
+        .notes
+        .extend(unverified_warning(&survivors, &unrecoverable));
     report
         .preview
         .coding
@@ -267,14 +277,23 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
 }
 
 /// A warning if the only survivors of a partition were still being filled.
-fn unsynced_warning(context: &AdminContext, forced: &Forced) -> Option<String> {
-    let snapshot = context.layouts();
-    let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
+fn unsynced_warning(survivors: &Survivors<'_>, unrecoverable: &UnrecoverableBlocks) -> Option<String> {
     // Those that only the witness survives have a separate warning.
-    let unsynced = &unsynced_partitions(&snapshot, forced, false) - &unrecoverable.only_witness;
+    let unsynced = &survivors.partitions(SurvivingData::Unsynced, false) - &unrecoverable.only_witness;
     let warning = "OBJECTS ARE LOST: the surviving owners had not finished copying their data. Keep the disks of all \
                    other nodes: `trellis repair import-blocks` can restore blocks from their files.";
     (!unsynced.is_empty()).then(|| warning.to_owned())
+}
+
+/// A warning if the survivors of a partition are not known to have its data.
+fn unverified_warning(survivors: &Survivors<'_>, unrecoverable: &UnrecoverableBlocks) -> Option<String> {
+    let copies = &survivors.partitions(SurvivingData::Unverified, false) - &unrecoverable.only_witness;
+    let coded = &survivors.partitions(SurvivingData::Unverified, true) - &unrecoverable.too_few_fragments;
+    let is_unverified = !copies.is_empty() || !coded.is_subset(&unrecoverable.only_witness);
+    let warning = "OBJECTS OF ANY AGE MAY BE LOST: the surviving replicas are still catching up, or have not been verified since \
+                   their nodes started. If you can, start a missing node instead, and let them catch up. Otherwise, keep the \
+                   disks of all other nodes: `trellis repair import-blocks` can restore blocks from their files.";
+    is_unverified.then(|| warning.to_owned())
 }
 
 async fn former_owners_warning(context: &AdminContext, forced: &Forced) -> Option<String> {

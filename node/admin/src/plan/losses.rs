@@ -22,14 +22,14 @@ use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::transition::surviving_rows::{holders, scan_surviving_rows};
 use trellis_cluster::wire::{has_been_coded, has_items, shard_map_in};
 use trellis_env::{Boxed, CollectTree};
-use trellis_spec::layout::{Forced, Layout, Partition};
+use trellis_spec::layout::{Forced, Layout, Partition, SurvivingData};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{
     Body, BucketId, BucketState, ITEM_SHARDS, Object, Placement, Row, RowKey, bucket_of, successor,
 };
 use trellis_spec::shard::{ShardId, ShardMap};
 
-use super::{UnrecoverableBlocks, unsynced_partitions};
+use super::{Survivors, UnrecoverableBlocks};
 
 /// The time limit for all scans. The outcome for data that was not scanned in time is unknown.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,6 +54,10 @@ pub struct Losses {
     pub buckets: Vec<BucketLoss>,
     /// The number of buckets that still have objects but whose names are lost.
     pub nameless_buckets: u64,
+    /// The outcome `newest-in-doubt` applies to the writes after this time, in milliseconds since the Unix epoch. Null if no
+    /// survivor of a partition that loses its quorum is verified.
+    #[serde(default)]
+    pub complete_until_ms: Option<u64>,
 }
 
 /// The effect of a forced layout on one bucket.
@@ -79,7 +83,7 @@ pub enum LossOutcome {
     Kept,
     /// The data is preserved, except that the latest writes may be lost or replaced by older versions.
     NewestInDoubt,
-    /// The data could not be checked in time.
+    /// Any of the data may be lost: the survivors are not known to be complete, or could not be checked in time.
     Unknown,
     /// Some of the data is lost.
     SomeLost,
@@ -102,6 +106,10 @@ struct LossEstimator<'a> {
     unsynced: BTreeSet<Partition>,
     /// The partitions whose survivors have only some of the rows or coded blocks.
     unsynced_coded: BTreeSet<Partition>,
+    /// The partitions whose survivors are not known to have the rows or full copies.
+    unverified: BTreeSet<Partition>,
+    /// The partitions whose survivors are not known to have the rows or coded blocks.
+    unverified_coded: BTreeSet<Partition>,
 }
 
 /// Estimates the effect of a forced layout on each bucket from the data on the surviving nodes. Only the nodes in
@@ -109,9 +117,11 @@ struct LossEstimator<'a> {
 pub async fn losses(
     coordinator: &Coordinator,
     newest: &Layout,
-    forced: &Forced,
+    survivors: &Survivors<'_>,
     connected: &BTreeSet<NodeId>,
 ) -> Losses {
+    let forced = survivors.forced;
+    let complete_until_ms = survivors.complete_until_us().map(|until_us| until_us / 1000);
     let is_lost = |partition: &Partition| forced.gone.contains(partition);
     let snapshot = coordinator.layouts().now();
     let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
@@ -128,8 +138,10 @@ pub async fn losses(
         block_partitions: newest.block_partitions().count() as u64,
         lost_coded: &lost_copies | &unrecoverable.too_few_fragments,
         lost_copies,
-        unsynced: unsynced_partitions(&snapshot, forced, false),
-        unsynced_coded: unsynced_partitions(&snapshot, forced, true),
+        unsynced: survivors.partitions(SurvivingData::Unsynced, false),
+        unsynced_coded: survivors.partitions(SurvivingData::Unsynced, true),
+        unverified: survivors.partitions(SurvivingData::Unverified, false),
+        unverified_coded: survivors.partitions(SurvivingData::Unverified, true),
     };
     let system_partition = Placement::System.partition(newest);
     let clock = &coordinator.env.clock;
@@ -145,6 +157,7 @@ pub async fn losses(
             names_and_keys: names_and_keys.max(LossOutcome::Unknown),
             buckets: Vec::new(),
             nameless_buckets: 0,
+            complete_until_ms,
         };
     };
     let estimate =
@@ -167,6 +180,7 @@ pub async fn losses(
         names_and_keys,
         buckets,
         nameless_buckets,
+        complete_until_ms,
     }
 }
 
@@ -192,6 +206,7 @@ impl LossEstimator<'_> {
         }
         match self.forced.doubtful.contains(&partition) {
             true if self.unsynced.contains(&partition) => LossOutcome::SomeLost,
+            true if self.unverified.contains(&partition) => LossOutcome::Unknown,
             true => LossOutcome::NewestInDoubt,
             false => LossOutcome::Kept,
         }
@@ -304,29 +319,41 @@ impl LossEstimator<'_> {
         else {
             return (LossOutcome::Lost, Some(100));
         };
-        let (lost, unsynced) = match has_been_coded {
-            true => (&self.lost_coded, &self.unsynced_coded),
-            false => (&self.lost_copies, &self.unsynced),
+        let (lost, unsynced, unverified) = match has_been_coded {
+            true => (&self.lost_coded, &self.unsynced_coded, &self.unverified_coded),
+            false => (&self.lost_copies, &self.unsynced, &self.unverified),
         };
-        // An unknown part of the blocks in these partitions is lost.
-        let mut incomplete = unsynced - lost;
-        incomplete.retain(|partition| self.newest.is_block_partition(*partition));
-        let (mut worst, mut lost_ppm, mut is_known) = (LossOutcome::Kept, 0, true);
+        // An unknown part of the data in these partitions is lost, or may be lost.
+        let incomplete = [
+            (unsynced - lost, LossOutcome::SomeLost),
+            (unverified - lost, LossOutcome::Unknown),
+        ];
+        // The worst outcome whose extent cannot be estimated. An outdated row of the bucket can omit entire shards.
+        let system_outcome = self.outcome(Placement::System.partition(self.newest));
+        let mut unmeasured = (system_outcome >= LossOutcome::Unknown).then_some(LossOutcome::Unknown);
+        let (mut worst, mut lost_ppm) = (LossOutcome::Kept, 0);
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);
             let outcome = self.outcome(partition);
             worst = worst.max(outcome);
-            if is_known && outcome <= LossOutcome::NewestInDoubt && !incomplete.is_empty() {
-                match self.lost_fraction(partition, shard, &incomplete).await {
-                    Some(exposed_ppm) => is_known = exposed_ppm == 0,
+            for (partitions, effect) in &incomplete {
+                if unmeasured >= Some(*effect) || outcome > LossOutcome::Unknown || partitions.is_empty() {
+                    continue;
+                }
+                match self.lost_fraction(partition, shard, partitions).await {
+                    Some(0) => {}
+                    Some(_) => unmeasured = Some(*effect),
                     None => return (LossOutcome::Unknown, None),
                 }
             }
+            if matches!(outcome, LossOutcome::SomeLost | LossOutcome::Unknown) {
+                unmeasured = unmeasured.max(Some(outcome));
+            }
             match outcome {
                 LossOutcome::Lost => lost_ppm += PPM_SCALE,
-                LossOutcome::SomeLost | LossOutcome::Unknown => is_known = false,
-                LossOutcome::Kept | LossOutcome::NewestInDoubt if lost.is_empty() => {}
-                LossOutcome::Kept | LossOutcome::NewestInDoubt => {
+                LossOutcome::SomeLost => {}
+                LossOutcome::Kept | LossOutcome::NewestInDoubt | LossOutcome::Unknown if lost.is_empty() => {}
+                LossOutcome::Kept | LossOutcome::NewestInDoubt | LossOutcome::Unknown => {
                     match self.lost_fraction(partition, shard, lost).await {
                         Some(shard_lost_ppm) => lost_ppm += shard_lost_ppm,
                         None => return (LossOutcome::Unknown, None),
@@ -334,8 +361,10 @@ impl LossEstimator<'_> {
                 }
             }
         }
-        if !is_known {
-            return (LossOutcome::SomeLost, None);
+        match unmeasured {
+            Some(_) if lost_ppm > 0 => return (LossOutcome::SomeLost, None),
+            Some(outcome) => return (outcome, None),
+            None => {}
         }
         let lost_ppm = lost_ppm / shards.len().max(1) as u64;
         let mut blocks = self.newest.block_partitions();
@@ -377,7 +406,7 @@ impl LossEstimator<'_> {
         })
     }
 
-    /// The probability that an object is lost with the block partitions in `lost`, in parts per million.
+    /// The probability that an object is lost with the partitions in `lost`, in parts per million.
     fn loss_probability(&self, object: &Object, lost: &BTreeSet<Partition>) -> u64 {
         let is_lost = |partition| lost.contains(&partition);
         match &object.body {
@@ -386,17 +415,16 @@ impl LossEstimator<'_> {
                 let mut names = blocks.iter().map(|block| self.newest.block_partition_of(&block.name.0));
                 if names.any(is_lost) { PPM_SCALE } else { 0 }
             }
-            Body::Paged(pages)
-                if self
-                    .forced
-                    .gone
-                    .contains(&Placement::Manifest(pages.manifest).partition(self.newest)) =>
-            {
-                PPM_SCALE
-            }
-            // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
-            Body::Paged(_) => {
-                let (total, lost) = (self.block_partitions, lost.len() as u64);
+            Body::Paged(pages) => {
+                let manifest = Placement::Manifest(pages.manifest).partition(self.newest);
+                if is_lost(manifest) || self.forced.gone.contains(&manifest) {
+                    return PPM_SCALE;
+                }
+                // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
+                let lost_blocks = lost
+                    .iter()
+                    .filter(|partition| self.newest.is_block_partition(**partition));
+                let (total, lost) = (self.block_partitions, lost_blocks.count() as u64);
                 let survive_block = |survival_ppm: u64, _| survival_ppm * total.saturating_sub(lost) / total.max(1);
                 PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, survive_block)
             }

@@ -33,8 +33,7 @@ pub use draft::{Draft, DraftError, draft, draft_forced};
 pub(crate) use duration::RateLimits;
 pub use losses::{BucketLoss, LossOutcome, Losses, losses};
 pub use sizes::{MigrationSize, PartitionSizes};
-pub(crate) use survivors::unsynced_partitions;
-pub use survivors::unused_former_owners;
+pub use survivors::{Survivors, unused_former_owners};
 pub(crate) use unrecoverable::UnrecoverableBlocks;
 
 /// Plans layouts from a snapshot of the node's layout knowledge. `IsReachable` reports whether a node is currently

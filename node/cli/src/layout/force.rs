@@ -12,7 +12,7 @@ use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOut
 use super::show;
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
-use crate::terminal::output::{counted, short_id, table};
+use crate::terminal::output::{counted, short_id, table, utc_time};
 
 /// The maximum number of buckets in the human-readable output.
 const BUCKETS_SHOWN: usize = 20;
@@ -131,7 +131,12 @@ fn format_effects(report: &ForceReport) -> String {
 fn format_losses(losses: &Losses) -> String {
     let mut buckets: Vec<&BucketLoss> = losses.buckets.iter().collect();
     buckets.sort_by_key(|bucket| Reverse((bucket.items.max(Some(bucket.objects)), bucket.lost_percent)));
-    let row = |bucket: &&BucketLoss| [bucket.name.clone(), format_bucket_loss(bucket)];
+    let row = |bucket: &&BucketLoss| {
+        [
+            bucket.name.clone(),
+            format_bucket_loss(bucket, losses.complete_until_ms),
+        ]
+    };
     let mut lines = vec![format!("\n\n{}", names_and_keys(losses.names_and_keys))];
     if !buckets.is_empty() {
         lines.push(table(
@@ -163,8 +168,8 @@ fn names_and_keys(outcome: LossOutcome) -> &'static str {
              and `trellis key list` afterwards."
         }
         LossOutcome::Unknown => {
-            "The effect on buckets, their names and access keys is unknown, because no node that may have them \
-             responded in time. Retry before you continue."
+            "The effect on buckets, their names and access keys is unknown: ANY OF THEM MAY BE LOST, because the \
+             surviving nodes are not known to have them all, or did not respond in time."
         }
         LossOutcome::SomeLost => {
             "SOME buckets, bucket names and access keys ARE LOST, and objects in those buckets can no longer be \
@@ -178,31 +183,36 @@ fn names_and_keys(outcome: LossOutcome) -> &'static str {
     }
 }
 
-fn format_bucket_loss(bucket: &BucketLoss) -> String {
+fn format_bucket_loss(bucket: &BucketLoss, complete_until_ms: Option<u64>) -> String {
+    let objects = objects_lost(bucket, complete_until_ms);
     let items = match bucket.items {
-        None | Some(LossOutcome::Kept) => return objects_lost(bucket),
+        None | Some(LossOutcome::Kept) => return objects,
         Some(LossOutcome::NewestInDoubt) => "the latest writes of its K2V items may be lost",
-        Some(LossOutcome::Unknown | LossOutcome::SomeLost) => "loses the K2V items of some partition keys",
+        Some(LossOutcome::Unknown) => "MAY LOSE ANY of its K2V items",
+        Some(LossOutcome::SomeLost) => "loses the K2V items of some partition keys",
         Some(LossOutcome::Lost) => "loses ALL of its K2V items",
     };
     match bucket.objects {
         LossOutcome::Kept => format!("loses no objects; {items}"),
         LossOutcome::Lost => format!("loses ALL of its objects; {items}"),
-        LossOutcome::NewestInDoubt | LossOutcome::Unknown | LossOutcome::SomeLost => {
-            format!("{}; {items}", objects_lost(bucket))
-        }
+        LossOutcome::NewestInDoubt | LossOutcome::Unknown | LossOutcome::SomeLost => format!("{objects}; {items}"),
     }
 }
 
-fn objects_lost(bucket: &BucketLoss) -> String {
+fn objects_lost(bucket: &BucketLoss, complete_until_ms: Option<u64>) -> String {
+    let time = complete_until_ms.map(utc_time);
     match (bucket.objects, bucket.lost_percent) {
         (LossOutcome::Kept, _) => "loses nothing".to_owned(),
-        (LossOutcome::NewestInDoubt, _) => "stays readable; the latest writes may be lost or reverted".to_owned(),
-        (LossOutcome::Unknown, _) => "unknown: no node responded in time".to_owned(),
-        (LossOutcome::SomeLost, Some(percent)) => {
-            format!("loses about {percent} % of its objects; the others stay readable")
-        }
-        (LossOutcome::SomeLost, None) => "loses all objects that new owners had not copied yet".to_owned(),
+        (LossOutcome::NewestInDoubt, _) => match time {
+            Some(time) => format!("stays readable as of {time}; later writes may be lost or reverted"),
+            None => "may lose or revert every write that the survivors have missed".to_owned(),
+        },
+        (LossOutcome::Unknown, _) => "unknown: MAY LOSE ANY of its objects".to_owned(),
+        (LossOutcome::SomeLost, Some(percent)) => match time {
+            Some(time) => format!("loses about {percent} % of its objects, and possibly the writes after {time}"),
+            None => format!("loses about {percent} % of its objects"),
+        },
+        (LossOutcome::SomeLost, None) => "loses objects, POSSIBLY ALL: the survivors are incomplete".to_owned(),
         (LossOutcome::Lost, _) => "loses EVERYTHING".to_owned(),
     }
 }
@@ -245,4 +255,34 @@ pub(super) fn format_forced(forced: &ForcedReport, partitions: usize) -> String 
         lines.push("Every partition kept a quorum: no acknowledged write is lost.".to_owned());
     }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_stays_readable_only_as_of_a_verified_time() {
+        let describe = |objects: &str, complete_until_ms: Option<u64>| {
+            let mut losses = serde_json::json!({
+                "names_and_keys": objects,
+                "buckets": [{"name": "photos", "objects": objects, "lost_percent": null, "items": null}],
+                "nameless_buckets": 0,
+            });
+            // A node of 0.5.0 omits the field.
+            if let Some(until_ms) = complete_until_ms {
+                losses["complete_until_ms"] = until_ms.into();
+            }
+            format_losses(&serde_json::from_value(losses).unwrap())
+        };
+        let verified = describe("newest-in-doubt", Some(86_400_000));
+        assert!(
+            verified.contains("stays readable as of 1970-01-02 00:00:00Z"),
+            "{verified}"
+        );
+        for (objects, until_ms) in [("newest-in-doubt", None), ("unknown", Some(0)), ("some-lost", Some(0))] {
+            let text = describe(objects, until_ms);
+            assert!(!text.contains("readable"), "{text}");
+        }
+    }
 }

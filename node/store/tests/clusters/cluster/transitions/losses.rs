@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_admin::plan::{BucketLoss, LossOutcome, Losses, losses, unused_former_owners};
+use trellis_admin::plan::{BucketLoss, LossOutcome, Losses, Survivors, losses, unused_former_owners};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
@@ -21,15 +21,16 @@ const BUCKETS: usize = 6;
 const OBJECTS: usize = 24;
 
 impl Cluster {
-    /// The losses that the node `node_index` predicts if the node `lost` is declared lost.
-    async fn losses_without(&self, lost: usize, node_index: usize) -> Losses {
+    /// The losses that the node `node_index` predicts if the nodes in `lost` are declared lost.
+    async fn losses_without(&self, lost: &[usize], node_index: usize) -> Losses {
         let coordinator = &self.nodes[node_index].coordinator;
         let layouts = coordinator.layouts().now();
         let knowledge = &layouts.peer.knowledge;
-        let lost = BTreeSet::from([self.nodes[lost].member.id]);
-        let forced = Forced::assess(knowledge, Epoch(1), lost.clone());
+        let lost = lost.iter().map(|node| self.nodes[*node].member.id).collect();
+        let forced = Forced::assess(knowledge, Epoch(1), lost);
+        let survivors = Survivors::survey(coordinator, &forced).await;
         let up: BTreeSet<NodeId> = self.nodes.iter().map(|node| node.member.id).collect();
-        losses(coordinator, knowledge.newest().unwrap(), &forced, &up).await
+        losses(coordinator, knowledge.newest().unwrap(), &survivors, &up).await
     }
 }
 
@@ -78,9 +79,9 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
         let owner = layout.replicas(Placement::System.partition(&layout))[0];
         let system_node = cluster.nodes.iter().position(|node| node.member.id == owner).unwrap();
         let (lost, node_index) = ((system_node + 1) % 3, system_node);
-        let report = cluster.losses_without(lost, node_index).await;
+        let report = cluster.losses_without(&[lost], node_index).await;
         assert_eq!((report.names_and_keys, report.nameless_buckets), (LossOutcome::Kept, 0));
-        let without_names = cluster.losses_without(system_node, lost).await;
+        let without_names = cluster.losses_without(&[system_node], lost).await;
 
         cluster.nodes[lost].process.crash();
         let mut outcomes = BTreeSet::new();
@@ -137,7 +138,8 @@ fn unsynced_survivor_loses_objects_and_the_former_owner_is_named() {
             let lost = BTreeSet::from([1, 2].map(|node| cluster.nodes[node].member.id));
             let forced = Forced::assess(&knowledge, Epoch(1), lost);
             let connected = BTreeSet::from([cluster.nodes[3].member.id]);
-            let report = losses(coordinator, knowledge.newest().unwrap(), &forced, &connected).await;
+            let survivors = Survivors::survey(coordinator, &forced).await;
+            let report = losses(coordinator, knowledge.newest().unwrap(), &survivors, &connected).await;
             (
                 report.buckets[0].objects,
                 unused_former_owners(coordinator, &forced).await,
@@ -149,5 +151,44 @@ fn unsynced_survivor_loses_objects_and_the_former_owner_is_named() {
         cluster.nodes[3].durable.blocks.set_full(false);
         simulation.sleep(Duration::from_secs(120)).await;
         assert_eq!(preview().await, (LossOutcome::NewestInDoubt, former_owner));
+    });
+}
+
+#[test]
+fn survivor_that_is_catching_up_is_not_promised_to_have_the_objects() {
+    Simulation::run(4, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.nodes[2].process.crash();
+        let large = Bytes::from(vec![1; INLINE_MAX_BYTES + 1]);
+        cluster.put(0, "object", &large).await.unwrap();
+        let written_ms = cluster.nodes[0].coordinator.env.clock.wall_us() / 1000;
+        // Waits until the write is no longer being resent.
+        simulation.sleep(Duration::from_secs(30)).await;
+
+        cluster.nodes[2].durable.blocks.set_full(true);
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        let uncompared = cluster.losses_without(&[0, 1], 2).await;
+        assert_eq!(uncompared.names_and_keys, LossOutcome::Unknown);
+        assert_eq!(uncompared.buckets[0].objects, LossOutcome::Unknown);
+
+        // The survivor gets the row, but not the block.
+        simulation.sleep(Duration::from_secs(120)).await;
+        let without_block = cluster.losses_without(&[0, 1], 2).await;
+        assert_eq!(without_block.names_and_keys, LossOutcome::NewestInDoubt);
+        let bucket = &without_block.buckets[0];
+        assert_eq!((bucket.objects, bucket.lost_percent), (LossOutcome::Unknown, None));
+        // Another survivor makes up for it.
+        let with_second = cluster.losses_without(&[0], 2).await;
+        assert_eq!(with_second.buckets[0].objects, LossOutcome::Kept);
+
+        cluster.nodes[2].durable.blocks.set_full(false);
+        simulation.sleep(Duration::from_secs(120)).await;
+        cluster.nodes[..2].iter().for_each(|node| node.process.crash());
+        let lost_ms = cluster.nodes[2].coordinator.env.clock.wall_us() / 1000;
+        simulation.sleep(Duration::from_secs(120)).await;
+        let complete = cluster.losses_without(&[0, 1], 2).await;
+        assert_eq!(complete.buckets[0].objects, LossOutcome::NewestInDoubt);
+        let until_ms = complete.complete_until_ms.unwrap();
+        assert!((written_ms..=lost_ms).contains(&until_ms), "{complete:?}");
     });
 }
