@@ -966,8 +966,6 @@ flaws! {
     RenewedFromEndOfReads,
     /// A request does not rely on a revalidation that started a cache lifetime before it.
     OldRevalidationJoined,
-    /// A former owner does not drop a reference only because its version is dead.
-    DeadVersionReleasesBlock,
     /// An owner that has not listed its references does not vote for the deletion of a block.
     SilentOwnerHasNoReference,
     /// An owner deletes a marked block only on the evidence of a quorum.
@@ -998,8 +996,6 @@ flaws! {
     MarkedPartitionCleared,
     /// A partition that a former owner has emptied is recorded as cleared, so that a later force retains nothing there.
     EmptiedPartitionRetained,
-    /// A node that retains a partition and owns it again keeps the references from before the force.
-    RetainedReferenceCollected,
     /// A file without a reference is removed only after a forced layout, which an operator has confirmed.
     ScrubRemovesFiles,
     /// After a forward jump, a single node collects blocks by its clock only once it has run for a grace period.

@@ -7,9 +7,8 @@
 //! removes it only if the [verdict] allows that.
 //!
 //! Only owners supply evidence, and only from the rows that they serve. Two former owners therefore never rely on each
-//! other. The rules for blocks are [`may_release`](crate::share::may_release), [`may_release_dead`] and [`may_collect`].
-
-mod blocks;
+//! other. The rule for blocks is [`may_release`](crate::share::may_release). The reference of a dead version is dropped
+//! without evidence, and its block is then deleted like [any other](crate::block::ReferenceQuery).
 
 use alloc::collections::BTreeMap;
 
@@ -19,7 +18,6 @@ use crate::flaw::{Flaw, Rules};
 use crate::quorum::{self, NodeId, ReplicaSets, Vote};
 use crate::row::BlockName;
 use crate::stamp::Stamp;
-pub use blocks::{OwnerBlock, may_collect, may_release_dead};
 
 /// Identifies the value of a row without its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

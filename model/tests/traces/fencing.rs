@@ -99,6 +99,7 @@ pub(super) fn node_leaves() -> Vec<Entry> {
         partition: PARTITION,
         entered: Some(LayoutVersion(1)),
         known_at: 22,
+        cleared: LayoutVersion(0),
     };
     vec![
         Entry::Record(Record::Layouts(learned)),

@@ -11,7 +11,7 @@ use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots, Summary};
-use trellis_spec::digest::leaves::{Digest, Leaf, LeafSet, Tree};
+use trellis_spec::digest::leaves::{Digest, LeafSet, Tree};
 use trellis_spec::layout::{DigestComparison, Sources};
 use trellis_spec::local::Fences;
 use trellis_spec::peer::{Call, CallReply};
@@ -34,10 +34,6 @@ const LEAVES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The root of a digest tree, and the purge watermark if the partition holds rows.
 type Root = (Digest, Stamp);
 
-/// For each of some leaves, in order, a checksum of the differences between this node's digest and those of the others.
-/// A change that reaches all replicas does not affect it.
-pub(crate) type LeafOffsets = Vec<(Leaf, u64)>;
-
 /// Schedules an immediate comparison of every partition on this node.
 pub fn compare_now(replica: &Replica) {
     replica.repairs().workers.retry_events.retry_all();
@@ -55,8 +51,6 @@ pub fn recheck_blocks(replica: &Replica) {
 pub(crate) struct Difference {
     /// The leaves in which this node may be missing data.
     pub doubtful: LeafSet,
-    /// The offsets of the leaves that differed in the last round.
-    pub(crate) offsets: LeafOffsets,
     /// Whether one quorum had the same rows as this node in all leaves.
     pub(crate) has_same_root: bool,
     /// What the digests of the last round covered. Those of earlier rounds covered all rows.
@@ -97,6 +91,11 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
     Some(second.and(compare_once(coordinator, place, scope).await?))
 }
 
+/// The leaves in which no quorum has this node's data, after a single round. Writes in flight can be among the causes.
+pub(crate) async fn doubtful_leaves(coordinator: &Coordinator, place: &Place) -> Option<LeafSet> {
+    Some(compare_once(coordinator, place, DigestScope::ALL_ROWS).await?.doubtful)
+}
+
 fn without_old_tombstones(coordinator: &Coordinator) -> DigestScope {
     let periods = Periods::of_age(coordinator.limits.tombstone_age_us());
     DigestScope::Values {
@@ -114,21 +113,10 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
     let replies = summaries(coordinator, place, comparison, scope, ROOT_TIMEOUT).await?;
     let roots = replies.iter().map(|(node, summary)| (*node, summary.tree.root()));
     let doubtful = comparison.suspect_leaves(&replies)?;
-    let own_tree = &replies.get(&comparison.me)?.tree;
     Some(Difference {
         doubtful,
-        offsets: Vec::from_iter(doubtful.iter().map(|leaf| (leaf, offset(own_tree, &replies, leaf)))),
         has_same_root: comparison.evaluate_roots(&roots.collect_tree(), |_| true) == Roots::Alike,
         scope,
-    })
-}
-
-fn offset(own_tree: &Tree, replies: &Replies<Summary>, leaf: Leaf) -> u64 {
-    let sum = |tree: &Tree| u64::from_le_bytes(tree.leaf(leaf).0);
-    replies.iter().fold(0, |offset, (node, summary)| {
-        let difference = sum(own_tree).wrapping_sub(sum(&summary.tree));
-        // The odd factor distinguishes the nodes, and preserves all bits of the difference.
-        offset.wrapping_add(difference.wrapping_mul(node.0 << 1 | 1))
     })
 }
 

@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 
 use trellis_env::seeded::NodeRules;
+use trellis_spec::block::Unused;
 use trellis_spec::block::usage::may_delete_blocks;
 use trellis_spec::date::Trust;
-use trellis_spec::handover::may_collect;
-use trellis_spec::layout::{Partition, View, retains_permanently};
+use trellis_spec::layout::{Partition, View};
 use trellis_spec::peer::Peer;
 use trellis_spec::recovery::damaged_partitions;
 
+use crate::blocks::cleared::ClearedVersions;
 use crate::common::job::Job;
 use crate::common::keyspace::PartitionEpoch;
 use crate::layouts::recovery::RecoveryState;
@@ -35,7 +36,7 @@ pub(crate) enum Clock {
 enum Ownership {
     /// In the rows that the node serves. Each replica checks the view of such a request.
     Served,
-    /// As `Served`, and in blocks, but no reference that the node keeps as a former owner.
+    /// As `Served`, in all references, and in the blocks of `Unretained`.
     Collectable,
     /// In the partitions that the node has left, and that their owners have synced.
     Left,
@@ -80,20 +81,37 @@ pub enum Removal {
     Rows,
     /// The rows and K2V items of an earlier epoch.
     Epoch(PartitionEpoch),
-    /// A reference of a dead version, with the deadline of its write.
-    DeadReference(Partition, u64),
-    /// A reference that the owners under this view have taken over.
+    /// A reference of a dead version.
+    DeadReference(Partition),
+    /// The files of a marked block, with the evidence of a quorum that it is unused.
+    UnusedBlock(Unused),
+    /// A reference of a former owner that is dead, or that the owners under this view have taken over.
     HandedOverReference(Partition, View),
-    /// The files of blocks without a reference.
-    Files(Partition),
+    /// The files of a block that the owners under this view have verified.
+    HandedOverFiles(Partition, View),
+    /// A file without any record, which a usage scan has proven unused.
+    UnreferencedFile(Partition),
     /// The copies or fragments that the shares under this view make redundant.
     Pieces(Partition, View),
+}
+
+impl Removal {
+    /// The partition, if this removal takes all files of a block.
+    fn partition_of_files(self) -> Option<Partition> {
+        match self {
+            Removal::UnusedBlock(unused) => Some(unused.marked().partition),
+            Removal::HandedOverFiles(partition, _) | Removal::UnreferencedFile(partition) => Some(partition),
+            Removal::Rows | Removal::Epoch(_) | Removal::Pieces(..) => None,
+            Removal::DeadReference(_) | Removal::HandedOverReference(..) => None,
+        }
+    }
 }
 
 /// The state of a node on which permits depend.
 pub(crate) trait Node {
     fn recovery(&self) -> &RecoveryState;
     fn layouts(&self) -> &Layouts;
+    fn cleared(&self) -> &ClearedVersions;
     fn trust(&self) -> Trust;
 }
 
@@ -104,8 +122,8 @@ pub struct Permit(Removal);
 impl Permit {
     pub(crate) fn issue(node: &dyn Node, job: Job, removal: Removal) -> Option<Permit> {
         let awaits_references = |partition| partitions_awaiting_references(node).contains(&partition);
-        let is_suspended = conditions(job)?.needs_references
-            && matches!(removal, Removal::Files(partition) if awaits_references(partition));
+        let is_suspended =
+            conditions(job)?.needs_references && removal.partition_of_files().is_some_and(awaits_references);
         (may_run(node, job) && !is_suspended && owns(node, job, removal)).then_some(Permit(removal))
     }
 
@@ -119,8 +137,8 @@ impl Permit {
 
     /// Whether a permit of the handover still holds. Its evidence is valid only under its view: under a later one, the
     /// owners may have relied on this node in turn.
-    pub(crate) fn is_left(&self, snapshot: &LayoutSnapshot) -> bool {
-        is_left(snapshot, self.0)
+    pub(crate) fn is_left(&self, snapshot: &LayoutSnapshot, cleared: &ClearedVersions) -> bool {
+        is_left(snapshot, cleared, self.0)
     }
 }
 
@@ -159,39 +177,33 @@ pub(crate) fn partitions_awaiting_references(node: &dyn Node) -> BTreeSet<Partit
     damaged_partitions(&node.layouts().now().peer.knowledge, restored)
 }
 
-/// Whether the condition on ownership holds. Unlike the others, it does not change without a new layout, an
-/// announcement or the end of a reconciliation, so a job need not retry.
-pub(crate) fn owns(node: &dyn Node, job: Job, removal: Removal) -> bool {
-    let (recovery, snapshot) = (node.recovery(), node.layouts().now());
-    let Peer { me, knowledge } = &snapshot.peer;
+/// Whether the condition on ownership holds.
+fn owns(node: &dyn Node, job: Job, removal: Removal) -> bool {
+    let snapshot = node.layouts().now();
+    let retains = |partition| node.cleared().retains(&snapshot.peer, partition);
     conditions(job).is_some_and(|conditions| match (conditions.ownership, removal) {
         (Ownership::Served | Ownership::Collectable, Removal::Rows) => true,
-        // The deletion checks the block's mark under its lock, and a mark shows that the last reference was dropped.
-        (Ownership::Collectable | Ownership::Left, Removal::Files(_)) => true,
-        (Ownership::Collectable, Removal::DeadReference(partition, until_us)) => {
-            // The time of the force is known only after the reconciliation.
-            let predates_force = recovery.now().is_pending() || recovery.predates_force(until_us);
-            may_collect::<NodeRules>(knowledge, *me, partition, predates_force)
-        }
-        (Ownership::Left, removal) => is_left(&snapshot, removal),
-        // The node keeps the rows of such a partition for a manual recovery, and so their blocks too.
-        (Ownership::Unretained, Removal::Files(partition)) => !retains_permanently(knowledge, *me, partition),
-        (Ownership::SameView, Removal::Pieces(partition, view)) => knowledge.view(partition) == view,
+        // The block stays until a quorum has shown that it is unused, even in a partition that the node has left.
+        (Ownership::Collectable, Removal::DeadReference(_)) => true,
+        // The deletion checks the block's mark and the view under the block's lock.
+        (Ownership::Collectable, Removal::UnusedBlock(unused)) => !retains(unused.marked().partition),
+        (Ownership::Left, removal) => is_left(&snapshot, node.cleared(), removal),
+        (Ownership::Unretained, Removal::UnreferencedFile(partition)) => !retains(partition),
+        (Ownership::SameView, Removal::Pieces(partition, view)) => snapshot.peer.knowledge.view(partition) == view,
         _ => false,
     })
 }
 
 /// Whether the layouts and the announcements allow a former owner to remove this data.
-pub(crate) fn is_left(snapshot: &LayoutSnapshot, removal: Removal) -> bool {
+pub(crate) fn is_left(snapshot: &LayoutSnapshot, cleared: &ClearedVersions, removal: Removal) -> bool {
     let (Peer { me, knowledge }, announcements) = (&snapshot.peer, snapshot.announcements());
     match removal {
         Removal::Epoch(epoch) => announcements.is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered),
-        Removal::HandedOverReference(partition, view) => {
-            knowledge.view(partition) == view
-                && announcements
-                    .droppable::<NodeRules>(knowledge, *me, partition)
-                    .is_some()
+        Removal::HandedOverReference(partition, view) | Removal::HandedOverFiles(partition, view) => {
+            let droppable = announcements.droppable::<NodeRules>(knowledge, *me, partition, cleared.get(partition));
+            knowledge.view(partition) == view && droppable.is_some()
         }
-        Removal::Rows | Removal::DeadReference(..) | Removal::Files(_) | Removal::Pieces(..) => false,
+        Removal::Rows | Removal::Pieces(..) => false,
+        Removal::DeadReference(_) | Removal::UnusedBlock(_) | Removal::UnreferencedFile(_) => false,
     }
 }

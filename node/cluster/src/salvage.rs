@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trellis_env::tags::table::{
-    BLOCK_MARKS, BLOCK_REFERENCES, CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, ITEM_VALUES, LAYOUTS, TALLIES,
+    BLOCK_MARKS, BLOCK_REFERENCES, CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, ITEM_VALUES, LAYOUTS,
+    RETAINED_BLOCKS, TALLIES,
 };
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
@@ -175,7 +176,12 @@ impl Salvage<'_> {
             }
             // Without its reference, a live block would be collected. The node replaces these rows after it has
             // started.
-            (Some(Remnant::Lost), None) if matches!(physical_key.first(), Some(&(BLOCK_REFERENCES | BLOCK_MARKS))) => {
+            (Some(Remnant::Lost), None)
+                if matches!(
+                    physical_key.first(),
+                    Some(&(BLOCK_REFERENCES | BLOCK_MARKS | RETAINED_BLOCKS))
+                ) =>
+            {
                 self.lost.push(None);
                 (self.put)(physical_key.clone(), Bytes::from_static(CORRUPT_VALUE))?;
                 (self.put)(corrupt_key(physical_key), Bytes::new())?;

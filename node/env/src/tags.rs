@@ -73,8 +73,13 @@ pub mod table {
         CONVERSIONS = b'C';
         /// K2V items, without the content of their values.
         ITEMS = b'K';
+        /// The [cleared version](trellis_spec::block::retains_blocks) of each partition of blocks. Earlier releases
+        /// ignore it.
+        CLEARED_PARTITIONS = b'L';
         /// The counts and the digest of the K2V items of each partition key.
         PARTITION_KEY_SUMS = b'P';
+        /// The blocks without references that are retained after a forced layout. Earlier releases ignore them.
+        RETAINED_BLOCKS = b'R';
         /// The last slow check of the block files of each partition.
         BLOCK_SCANS = b'S';
         /// The values of K2V items.
@@ -198,7 +203,9 @@ mod tests {
         assert_eq!(table::CORRUPT_KEYS, b'!');
         assert_eq!(table::BUCKET_ITEM_SUMS, b'B');
         assert_eq!(table::ITEMS, b'K');
+        assert_eq!(table::CLEARED_PARTITIONS, b'L');
         assert_eq!(table::PARTITION_KEY_SUMS, b'P');
+        assert_eq!(table::RETAINED_BLOCKS, b'R');
         assert_eq!(table::BLOCK_SCANS, b'S');
         assert_eq!(table::ITEM_VALUES, b'V');
         assert_eq!(table::ITEM_VECTORS, b'W');

@@ -28,7 +28,8 @@ pub enum ReferenceState {
     Referenced,
     /// The block has no reference, and has this mark.
     Marked(Mark),
-    /// The block has neither a reference nor a mark, so the replica does not store it.
+    /// The block has neither a reference nor a mark, so the replica does not store it, or
+    /// [retains](super::retains_blocks) it.
     Unknown,
 }
 
@@ -72,8 +73,9 @@ pub fn drop_reference(has_other_references: bool, now_us: u64) -> DropOutcome {
     }
 }
 
-/// Whether a block's data may be deleted. The check and the deletion must happen under the lock under which references
-/// are added. Setting the clock back only delays the deletion.
+/// Whether the grace period of an unreferenced block has ended. Its deletion also needs [evidence](super::Unused). The
+/// check and the deletion must happen under the lock under which references are added. Setting the clock back only
+/// delays the deletion.
 pub fn removable(state: ReferenceState, now_us: u64, grace_us: u64) -> bool {
     match state {
         ReferenceState::Marked(mark) => now_us.checked_sub(mark.since_us).is_some_and(|age| age >= grace_us),

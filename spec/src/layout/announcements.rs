@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::retire::{Announcement, Certificate, Droppable};
 use super::table::{LayoutVersion, Partition};
 use super::view::Knowledge;
+use crate::block::retains_blocks;
 use crate::flaw::Rules;
 use crate::quorum::NodeId;
 
@@ -65,12 +66,19 @@ impl AnnouncementSet {
         newer.find_map(|lo| Certificate::of::<R>(knowledge, me, partition, lo, |node| self.synced(partition, node)))
     }
 
-    /// Returns a proof if `me` has left the partition and can delete all its data there.
-    pub fn droppable<R: Rules>(&self, knowledge: &Knowledge, me: NodeId, partition: Partition) -> Option<Droppable> {
+    /// Returns a proof if `me` has left a partition of blocks, and can hand over all its data there. `cleared` is as in
+    /// [`retains_blocks`].
+    pub fn droppable<R: Rules>(
+        &self,
+        knowledge: &Knowledge,
+        me: NodeId,
+        partition: Partition,
+        cleared: LayoutVersion,
+    ) -> Option<Droppable> {
         let droppable = self.drop_proof::<R>(knowledge, me, partition);
-        // Block references do not record when they were stored, so the node must keep them all if it retains the data
-        // of any earlier tenure.
-        droppable.filter(|_| !retains_permanently(knowledge, me, partition))
+        // Blocks do not record when they were stored, so the node must keep them all if it retains those of any earlier
+        // tenure.
+        droppable.filter(|_| !retains_blocks::<R>(knowledge, me, partition, cleared))
     }
 
     /// Whether `me` can delete the rows of the tenure that started at the layout `entered`.
@@ -180,7 +188,14 @@ mod tests {
             let certificate = announcements.certificate::<Sound>(&knowledge, NodeId(1), P).unwrap();
             knowledge.retire(&certificate);
             [1, 2, 3].map(|node| {
-                let droppable = announcements.droppable::<Sound>(&knowledge, NodeId(node), P).is_some();
+                let is_droppable = |cleared| {
+                    let proof = announcements.droppable::<Sound>(&knowledge, NodeId(node), P, LayoutVersion(cleared));
+                    proof.is_some()
+                };
+                // The tenure of each node ends with the layout that follows its number.
+                let droppable = is_droppable(0);
+                assert_eq!(is_droppable(node), droppable, "{node}");
+                assert!(is_droppable(node + 1), "{node}");
                 let is_obsolete = announcements.is_obsolete::<Sound>(&knowledge, NodeId(node), P, LayoutVersion(1));
                 assert_eq!(droppable, is_obsolete, "{node}");
                 assert_eq!(retains_permanently(&knowledge, NodeId(node), P), !is_obsolete, "{node}");

@@ -39,4 +39,7 @@ pub struct ClearedStep {
     pub entered: Option<LayoutVersion>,
     /// The log position of the last change to the node's knowledge of layouts.
     pub known_at: u64,
+    /// For blocks, the partition's [cleared version](crate::block::retains_blocks).
+    #[serde(default)]
+    pub cleared: LayoutVersion,
 }

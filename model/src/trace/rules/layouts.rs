@@ -267,7 +267,9 @@ impl Layouts {
         let partition = step.partition;
         let is_removable = match step.entered {
             Some(entered) => announcements.is_obsolete::<Sound>(knowledge, node, partition, entered),
-            None => announcements.droppable::<Sound>(knowledge, node, partition).is_some(),
+            None => announcements
+                .droppable::<Sound>(knowledge, node, partition, step.cleared)
+                .is_some(),
         };
         if is_removable {
             return Ok(());

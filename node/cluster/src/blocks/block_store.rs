@@ -7,31 +7,32 @@
 mod completion;
 mod corrupt;
 mod data;
+mod deletion;
 mod error;
 mod free_space;
 mod handover;
 mod pieces;
+mod retention;
 mod shares;
 mod unreferenced;
 
 use std::sync::{Arc, OnceLock};
 
 use trellis_env::Env;
-use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{
-    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead, removable,
+    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead,
 };
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
-use trellis_spec::share::collected;
-use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
+use trellis_spec::trace::{Record, Release, ReleaseStep};
 use trellis_storage::{Block, Blocks, BlocksError, Rows, SpaceClass, fragment};
 
+use super::cleared::ClearedVersions;
 use super::conversions::ConversionQueue;
 use super::presence::LocalReference;
-use super::references::{MarkedBlock, References};
+use super::references::References;
 use super::suspects::SuspectBlocks;
 use super::traced;
 use crate::common::key_locks::KeyLocks;
@@ -42,18 +43,10 @@ use crate::permit::{Permit, Removal};
 use crate::trace::Recorder;
 use free_space::SpaceTracker;
 
+pub(crate) use deletion::DeleteOutcome;
 pub(crate) use error::BlockStoreError;
 pub(crate) use handover::VerifiedBlock;
 pub(crate) use shares::BlockState;
-
-/// The result of an attempt to delete a block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DeleteOutcome {
-    /// The data and the deletion mark were removed.
-    Done,
-    /// The data stays: it is referenced again, its grace period has not ended, or its disk is unavailable.
-    Kept,
-}
 
 /// A handle to the blocks of this node. Clones share the same blocks and locks.
 #[derive(Clone)]
@@ -67,6 +60,7 @@ pub(crate) const LOOKUP_BLOCKS: usize = 32;
 
 struct Inner {
     references: References,
+    cleared: ClearedVersions,
     conversions: ConversionQueue,
     layouts: Arc<Layouts>,
     rows: Arc<dyn Rows>,
@@ -83,6 +77,7 @@ impl BlockStore {
     pub fn new(env: Env, layouts: Arc<Layouts>, rows: Arc<dyn Rows>, blocks: Arc<dyn Blocks>) -> Self {
         let inner = Inner {
             references: References::new(rows.clone()),
+            cleared: ClearedVersions::open(rows.clone()),
             conversions: ConversionQueue::new(rows.clone()),
             layouts,
             rows,
@@ -175,7 +170,7 @@ impl BlockStore {
     }
 
     /// See [`References::positions`].
-    pub(super) async fn reference_positions(
+    pub(crate) async fn reference_positions(
         &self,
         partition: Partition,
         after: Option<(BlockName, VersionId)>,
@@ -237,12 +232,6 @@ impl BlockStore {
         self.inner.references.has(partition, reference)
     }
 
-    /// Whether any reference of the partition is stored.
-    pub fn has_any(&self, partition: Partition) -> Result<bool, CellsError> {
-        let (references, _, _) = self.inner.references.page_after(partition, None, 1)?;
-        Ok(!references.is_empty())
-    }
-
     /// Drops a reference whose version is proven dead. No read of that version has started since `since_us`.
     pub(crate) async fn drop_reference(
         &self,
@@ -252,26 +241,10 @@ impl BlockStore {
         proof: Dead,
         since_us: u64,
     ) -> Result<DropOutcome, BlockStoreError> {
-        permit.assert_for(Removal::DeadReference(partition, reference.until));
+        permit.assert_for(Removal::DeadReference(partition));
         let inner = self.inner.clone();
         self.run_to_completion("drop a reference", async move {
             inner.drop_reference(partition, &reference, &proof, since_us).await
-        })
-        .await
-    }
-
-    /// Deletes a marked block's data if its grace period has ended and it has no references.
-    pub(crate) async fn delete(
-        &self,
-        permit: &Permit,
-        marked: MarkedBlock,
-        now_us: u64,
-        grace_us: u64,
-    ) -> Result<DeleteOutcome, BlockStoreError> {
-        permit.assert_for(Removal::Files(marked.partition));
-        let inner = self.inner.clone();
-        self.run_to_completion("delete a block", async move {
-            inner.delete(marked.partition, marked.block, now_us, grace_us).await
         })
         .await
     }
@@ -365,7 +338,7 @@ impl Inner {
             // This may have been the only reference that needed a copy.
             self.queue_change(reference.block, true, SpaceClass::Upkeep).await?;
         }
-        read(&*self.rows, || self.remove(partition, reference, dropped)).await?;
+        self.remove(partition, reference, dropped).await?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,
@@ -379,8 +352,13 @@ impl Inner {
         Ok(dropped)
     }
 
-    /// Applies the decision about a reference.
-    fn remove(&self, partition: Partition, reference: &BlockReference, outcome: DropOutcome) -> Result<(), CellsError> {
+    /// Applies the decision about a reference. The caller must hold the block's lock.
+    async fn remove(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        outcome: DropOutcome,
+    ) -> Result<(), CellsError> {
         let mark = match outcome {
             DropOutcome::Gone => None,
             DropOutcome::Replaced(mark) => {
@@ -389,8 +367,15 @@ impl Inner {
             }
             DropOutcome::Kept => return Ok(()),
         };
-        self.references.remove(partition, reference, mark)?;
-        Ok(())
+        let retained = match mark.filter(|_| self.retains(partition)) {
+            Some(mark) => Some(self.retained_block(reference.block, mark).await),
+            None => None,
+        };
+        let remove = || match retained {
+            Some(record) => self.references.remove_and_retain(partition, reference, record),
+            None => self.references.remove(partition, reference, mark),
+        };
+        read(&*self.rows, remove).await.map(drop)
     }
 
     /// Records a step if the block is traced. The caller must hold the block's lock.
@@ -398,50 +383,6 @@ impl Inner {
         if let Some(recorder) = self.recorder.get().filter(|recorder| recorder.is_traced(&block.0)) {
             recorder.record(&record());
         }
-    }
-
-    /// Deletes a block's data if the rules allow it. The removal of the last reference must be durable first, because a
-    /// crash could otherwise restore a reference that has no data.
-    async fn delete(
-        &self,
-        partition: Partition,
-        block: BlockName,
-        now_us: u64,
-        grace_us: u64,
-    ) -> Result<DeleteOutcome, BlockStoreError> {
-        let _lock = self.lock(block).await;
-        let state = self.references.state_of(partition, block)?;
-        let is_removable = removable(state.value, now_us, grace_us);
-        self.record(&block, || {
-            Record::Deleted(DeleteStep {
-                partition,
-                block,
-                held: state.value,
-                now_us,
-                grace_us,
-                may_go: is_removable,
-            })
-        });
-        if !is_removable {
-            return Ok(DeleteOutcome::Kept);
-        }
-        // The lock keeps new references out until the files are gone. An upload then finds no data, and sends it.
-        assert!(
-            matches!(state.value, ReferenceState::Marked(_)),
-            "only a block without references is deleted"
-        );
-        self.durable(state.written_at).await?;
-        match self
-            .remove_pieces(block, collected::<NodeRules>(self.assignment(block).possible))
-            .await
-        {
-            // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
-            Err(BlocksError::Offline { .. } | BlocksError::Closed { .. }) => return Ok(DeleteOutcome::Kept),
-            removed => removed?,
-        }
-        // The mark is removed last, so that a crash leaves no file that the collector cannot find.
-        self.references.unmark(partition, block)?;
-        Ok(DeleteOutcome::Done)
     }
 
     async fn durable(&self, position: trellis_storage::Position) -> Result<(), CellsError> {

@@ -4,6 +4,7 @@
 //! durable.
 
 pub(crate) mod block_store;
+pub(crate) mod cleared;
 pub(crate) mod conversions;
 pub(crate) mod dependents;
 pub mod listing;

@@ -6,12 +6,16 @@
 //! The digest tree of a partition's references, which replicas compare, is updated in the same step that adds or
 //! removes a reference (`RunningTotal`).
 
-use std::collections::BTreeMap;
+mod retained;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES};
-use trellis_spec::block::{Mark, ReferenceState};
+use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, RETAINED_BLOCKS};
+use trellis_locks::Mutex;
+use trellis_spec::block::{Mark, MarkedBlock, ReferenceState};
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
@@ -22,6 +26,8 @@ use super::dependents::Dependent;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::common::running_total::{PartitionLocks, RunningTotal, ScanProgress};
 use crate::wire::{decode, encode};
+pub(crate) use retained::RetainedBlock;
+use retained::retained_key;
 
 /// The length of a block's hash.
 const NAME_BYTES: usize = 32;
@@ -38,6 +44,10 @@ pub struct References {
     rows: Arc<dyn Rows>,
     /// References are added and removed under these locks.
     trees: PartitionLocks<Trees>,
+    /// False if no block is retained, which saves a lookup for each new reference.
+    may_have_retained: AtomicBool,
+    /// The partitions whose retained blocks have changed since they were counted.
+    retention_changes: Mutex<BTreeSet<Partition>>,
 }
 
 /// Boxed because a `BTreeMap` node allocates space for eleven values, and most of these maps have only one.
@@ -63,14 +73,6 @@ impl ReferenceTotals {
     }
 }
 
-/// A block with a deletion mark.
-#[derive(Clone, Copy)]
-pub struct MarkedBlock {
-    pub partition: Partition,
-    pub block: BlockName,
-    pub mark: Mark,
-}
-
 /// One page of a scan, and the position of the next page if there is one.
 pub struct ScanPage<T> {
     pub found: Vec<T>,
@@ -79,13 +81,17 @@ pub struct ScanPage<T> {
 
 impl References {
     pub fn new(rows: Arc<dyn Rows>) -> Self {
+        let retained = rows.keys(&[RETAINED_BLOCKS], &[RETAINED_BLOCKS + 1], 1);
+        let has_none = retained.is_ok_and(|keys| keys.value.is_empty());
         References {
             rows,
             trees: PartitionLocks::new(),
+            may_have_retained: AtomicBool::new(!has_none),
+            retention_changes: Mutex::default(),
         }
     }
 
-    /// Stores a reference, and removes the block's deletion mark.
+    /// Stores a reference, and removes the block's deletion mark or its record of retention.
     pub fn refer(
         &self,
         partition: Partition,
@@ -101,9 +107,16 @@ impl References {
         if self.exists(&mark)? {
             batch.push((mark, Change::Remove));
         }
+        let was_retained = self.may_have_retained() && self.exists(&retained_key(partition, reference.block))?;
+        if was_retained {
+            batch.push((retained_key(partition, reference.block), Change::Remove));
+        }
         let mut trees = self.trees.lock(partition);
         let is_new = !self.exists(&key)?;
         let position = self.rows.apply_within(batch, class)?;
+        if was_retained {
+            self.retention_changes.lock().insert(partition);
+        }
         if let Some(running_total) = trees.get_mut(&partition).filter(|_| is_new) {
             running_total.change(&key[PREFIX_BYTES..], position, |totals| totals.add(reference));
         }
@@ -246,10 +259,21 @@ impl References {
         reference: &BlockReference,
         mark: Option<Mark>,
     ) -> Result<Position, CellsError> {
+        let mark = mark.map(|mark| (mark_key(partition, reference.block), Change::Put(encode(&mark))));
+        self.replace(partition, reference, mark)
+    }
+
+    /// Removes a reference, and applies `replacement` in the same batch.
+    fn replace(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        replacement: Option<(Bytes, Change)>,
+    ) -> Result<Position, CellsError> {
         let key = reference_key(partition, reference);
         let mut batch: Batch = vec![(key.clone(), Change::Remove)];
         Dependent::of_reference(partition, reference).stage_removal(&mut batch);
-        batch.extend(mark.map(|mark| (mark_key(partition, reference.block), Change::Put(encode(&mark)))));
+        batch.extend(replacement);
         let mut trees = self.trees.lock(partition);
         let existed = self.rows.get(&key)?.value.is_some();
         let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
@@ -274,9 +298,10 @@ impl References {
         })
     }
 
-    /// Whether the block whose copy or fragment has this name has a reference or a mark, even a corrupt one.
+    /// Whether the block whose copy or fragment has this name has a reference, a mark or a record of retention, even a
+    /// corrupt one.
     pub(crate) fn has_record_of(&self, partition: Partition, file: BlockName) -> Result<bool, CellsError> {
-        for table in [BLOCK_REFERENCES, BLOCK_MARKS] {
+        for table in [BLOCK_REFERENCES, BLOCK_MARKS, RETAINED_BLOCKS] {
             let from = physical(table, PartitionEpoch::of_blocks(partition), common_prefix(&file));
             if !self.rows.keys(&from, &end_of(&from), 1)?.value.is_empty() {
                 return Ok(true);

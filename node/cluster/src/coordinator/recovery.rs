@@ -13,6 +13,7 @@ use trellis_spec::row::{BucketId, Placement};
 use super::Coordinator;
 use super::routing::place::Place;
 use super::rows::operations::ClusterError;
+use crate::blocks::cleared::ClearedVersions;
 use crate::common::job::Job;
 use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
@@ -25,6 +26,10 @@ impl Node for Coordinator {
 
     fn layouts(&self) -> &Layouts {
         self.replica.layouts()
+    }
+
+    fn cleared(&self) -> &ClearedVersions {
+        self.replica.block_store().cleared()
     }
 
     fn trust(&self) -> Trust {

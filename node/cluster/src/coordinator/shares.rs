@@ -142,12 +142,22 @@ impl Coordinator {
 
     /// The state of a block on one owner; `None` if that node fails or does not reply.
     pub(crate) async fn inspect_block(&self, node: NodeId, place: &Place, block: BlockName) -> Option<BlockState> {
+        self.try_inspect_block(node, place, block).await.flatten()
+    }
+
+    /// Like [`Self::inspect_block`], but returns `Some(None)` if the node replies with an error.
+    pub(crate) async fn try_inspect_block(
+        &self,
+        node: NodeId,
+        place: &Place,
+        block: BlockName,
+    ) -> Option<Option<BlockState>> {
         let call = self.call_share(node, place, block, ShareRequest::Inspect, Bytes::new());
         let (reply, body) = self
             .calls
             .transfer(node, Lane::Bulk, self.block_timeout(), call)
             .await?;
-        decode(&body).ok().filter(|_| reply == CallReply::Stored)
+        Some(decode(&body).ok().filter(|_| reply == CallReply::Stored))
     }
 }
 

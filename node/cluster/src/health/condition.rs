@@ -21,6 +21,7 @@ use crate::inventory::disks::{DiskReport, DiskState};
 use crate::inventory::lost::PossibleHolders;
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
+use crate::jobs::handover::retained_bytes;
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
 use crate::wire::head_only;
@@ -95,6 +96,9 @@ pub struct Condition {
     /// Its backlog of conversions between copies and [shares](trellis_spec::share). Omitted if the cluster has never
     /// had shares.
     pub conversion: Option<ConversionReport>,
+    /// The size of the block files that it keeps only because of a forced layout. Omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retained_bytes: Option<u64>,
 }
 
 impl Condition {
@@ -178,6 +182,7 @@ impl StatusServer<'_> {
             wall_ms: Some(self.replica.env.clock.wall_us() / 1000),
             stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
             conversion: (conversion != ConversionReport::default()).then_some(conversion),
+            retained_bytes: retained_bytes(self.replica),
             uncompared: copies.uncompared(&assigned),
             without_capacity: copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),

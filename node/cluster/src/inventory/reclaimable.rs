@@ -17,7 +17,7 @@ pub type ByTime = BTreeMap<u64, u64>;
 /// What the collection of a version is waiting for. The order of the variants is part of the stored format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum WaitReason {
-    /// A conclusive reply from a majority of the replicas of its row.
+    /// A conclusive reply from a majority of the replicas of its row, or of its marked blocks.
     #[default]
     Quorum,
     /// The deadline until which its write can still commit.
@@ -39,9 +39,9 @@ pub struct ReclaimableSpace(Mutex<Amounts>);
 pub struct ReclaimableBlocks {
     bytes: Amounts,
     /// The first marked blocks, with their due times. Marks are ordered by hash, so this is a random sample.
-    sample: Vec<(u64, BlockName)>,
+    sample: Vec<(WaitReason, u64, BlockName)>,
     /// The number of the other marked blocks, by their due time.
-    unsampled: BTreeMap<u64, u64>,
+    unsampled: Amounts,
 }
 
 impl ReclaimableSpace {
@@ -50,14 +50,14 @@ impl ReclaimableSpace {
     pub fn set(&self, mut blocks: ReclaimableBlocks, sizes: &BTreeMap<BlockName, u64>) {
         let sample = std::mem::take(&mut blocks.sample);
         let mut sample_bytes = 0;
-        for (due_us, block) in &sample {
+        for (reason, due_us, block) in &sample {
             let bytes = sizes.get(block).copied().unwrap_or(0);
-            blocks.add_bytes(WaitReason::Grace, *due_us, bytes);
+            blocks.add_bytes(*reason, *due_us, bytes);
             sample_bytes += bytes;
         }
         let average_bytes = sample_bytes.checked_div(sample.len() as u64).unwrap_or(0);
-        for (due_us, count) in std::mem::take(&mut blocks.unsampled) {
-            blocks.add_bytes(WaitReason::Grace, due_us, count.saturating_mul(average_bytes));
+        for ((due_us, reason), count) in std::mem::take(&mut blocks.unsampled) {
+            blocks.add_bytes(reason, due_us, count.saturating_mul(average_bytes));
         }
         *self.0.lock() = blocks.bytes;
     }
@@ -87,18 +87,18 @@ impl ReclaimableBlocks {
         }
     }
 
-    /// Counts a block with a deletion mark, whose grace period ends at `due_us`.
-    pub fn add_marked(&mut self, due_us: u64, block: BlockName) {
+    /// Counts a block with a deletion mark, which can be deleted at `due_us`.
+    pub fn add_marked(&mut self, reason: WaitReason, due_us: u64, block: BlockName) {
         if self.sample.len() < SAMPLE_BLOCKS {
-            self.sample.push((due_us, block));
+            self.sample.push((reason, due_us, block));
         } else {
-            *self.unsampled.entry(round_up(due_us)).or_default() += 1;
+            *self.unsampled.entry((round_up(due_us), reason)).or_default() += 1;
         }
     }
 
     /// The marked blocks whose sizes [`ReclaimableSpace::set`] needs.
     pub fn sample(&self) -> Vec<BlockName> {
-        self.sample.iter().map(|(_, block)| *block).collect()
+        self.sample.iter().map(|(_, _, block)| *block).collect()
     }
 }
 

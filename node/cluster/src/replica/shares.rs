@@ -163,7 +163,11 @@ impl Replica {
             ShareRequest::Inspect => {
                 admit()?;
                 let _permit = self.repairs.disk_share.immediate_permit(&self.env);
-                Some(encode(&store.state(name).await?))
+                let state = store.state(name).await?;
+                // Under a newer view, this node may have handed over a reference since the first check.
+                admit()?;
+                self.durable(Position::default()).await?;
+                Some(encode(&state))
             }
             ShareRequest::Cut(listed) => {
                 let _admitted = admit_change.await?;

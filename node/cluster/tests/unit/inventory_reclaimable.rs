@@ -9,8 +9,8 @@ use trellis_spec::row::BlockName;
 fn space_is_summed_by_time_and_by_reason() {
     let mut blocks = ReclaimableBlocks::default();
     let space = ReclaimableSpace::default();
-    blocks.add_marked(1, BlockName::of(b"stored"));
-    blocks.add_marked(5_000_000, BlockName::of(b"absent"));
+    blocks.add_marked(WaitReason::Grace, 1, BlockName::of(b"stored"));
+    blocks.add_marked(WaitReason::Grace, 5_000_000, BlockName::of(b"absent"));
     blocks.add_bytes(WaitReason::Grace, 1_500_000, 20);
     blocks.add_bytes(WaitReason::Quorum, 2_000_000, 40);
     space.set(blocks, &BTreeMap::from([(BlockName::of(b"stored"), 10)]));
@@ -25,7 +25,9 @@ fn few_large_blocks_among_many_small_ones_are_estimated_from_a_bounded_sample() 
     let mut sizes: BTreeMap<BlockName, u64> = (0..10_000).map(block).collect();
     let total_bytes: u64 = sizes.values().sum();
     let mut blocks = ReclaimableBlocks::default();
-    sizes.keys().for_each(|name| blocks.add_marked(1, *name));
+    sizes
+        .keys()
+        .for_each(|name| blocks.add_marked(WaitReason::Grace, 1, *name));
 
     let sample = blocks.sample();
     assert_eq!(sample.len(), 512);

@@ -89,7 +89,7 @@ impl Inner {
         // on this one under a newer layout has therefore either voided the permit, or finds the reference gone.
         let _lock = self.lock(reference.block).await;
         let snapshot = self.layouts.now();
-        if !permit.is_left(&snapshot) {
+        if !permit.is_left(&snapshot, &self.cleared) {
             return Ok(DropOutcome::Kept);
         }
         let partition = self.assignment(reference.block).partition;
@@ -100,7 +100,7 @@ impl Inner {
         drop(snapshot);
         let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let outcome = drop_reference(has_others, now_us);
-        read(&*self.rows, || self.remove(partition, reference, outcome)).await?;
+        self.remove(partition, reference, outcome).await?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,

@@ -38,7 +38,7 @@ impl Assignment {
 #[derive(Debug, Default)]
 pub(super) struct Files {
     pub(super) pieces: Pieces,
-    bytes: u64,
+    pub(super) bytes: u64,
     /// Set if further files may exist.
     pub(super) error: Option<BlocksError>,
 }

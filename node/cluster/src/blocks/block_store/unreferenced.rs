@@ -1,4 +1,4 @@
-//! Finds and removes the files that have neither a reference nor a deletion mark.
+//! Finds and removes the files that have no *record*: a reference, a deletion mark or a record of retention.
 
 use trellis_env::boxed;
 use trellis_spec::row::BlockName;
@@ -11,7 +11,7 @@ use crate::permit::{Permit, Removal};
 const PAGE_FILES: usize = 512;
 
 impl BlockStore {
-    /// Whether the block with this copy or fragment has a reference or a mark on this node.
+    /// Whether the block with this copy or fragment has a record on this node.
     pub(crate) async fn has_record_of(&self, file: BlockName) -> Result<bool, CellsError> {
         self.inner.has_record_of(file).await
     }
@@ -39,12 +39,14 @@ impl BlockStore {
 
     /// Removes a file that a usage scan has proven unused, unless it has a record by now. Returns whether it did.
     pub(crate) async fn remove_unreferenced(&self, permit: &Permit, file: BlockName) -> Result<bool, BlockStoreError> {
-        permit.assert_for(Removal::Files(self.inner.assignment(file).partition));
+        let partition = self.inner.assignment(file).partition;
+        permit.assert_for(Removal::UnreferencedFile(partition));
         let inner = self.inner.clone();
         self.run_to_completion("remove an unreferenced file", async move {
             // The lock keeps new references out until the file is gone. An upload then finds no data, and sends it.
             let _lock = inner.lock(file).await;
-            if inner.has_record_of(file).await? {
+            // A forced layout may have arrived since the permit was issued.
+            if inner.has_record_of(file).await? || inner.retains(partition) {
                 return Ok(false);
             }
             inner.blocks.remove(file).await?;
@@ -55,7 +57,7 @@ impl BlockStore {
 }
 
 impl Inner {
-    async fn has_record_of(&self, file: BlockName) -> Result<bool, CellsError> {
+    pub(super) async fn has_record_of(&self, file: BlockName) -> Result<bool, CellsError> {
         let partition = self.assignment(file).partition;
         read(&*self.rows, || self.references.has_record_of(partition, file)).await
     }

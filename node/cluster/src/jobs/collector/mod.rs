@@ -10,8 +10,9 @@
 //! Each round takes the candidates that are due from a durable `queue`, and obtains a `verdict` on them. A candidate is
 //! only a hint: only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead
 //! and allows the `removal` of its dependents. A block that loses its last reference gets a deletion mark, and is
-//! deleted after the grace period (`marks`). The references of a former owner are left to the handover.
+//! deleted after the grace period (`marks`), if a quorum supplies the `evidence` that it is unused.
 
+mod evidence;
 mod lost_parts;
 mod marks;
 pub(crate) mod notices;
@@ -35,7 +36,7 @@ use trellis_spec::row::{Address, BlockName, VersionId};
 use trellis_storage::{Position, Rows};
 
 use super::runner::{Runner, check_clock};
-use super::usage_scan;
+use super::{handover, usage_scan};
 use crate::blocks::block_store::{BlockStore, BlockStoreError, LOOKUP_BLOCKS};
 use crate::common::amount::Amount;
 use crate::common::job::Job;
@@ -112,6 +113,8 @@ struct State {
     /// The monotonic time at which each candidate with a deadline far in the future was found replaced.
     replaced_since: BTreeMap<VersionId, Duration>,
     undecided: Undecided,
+    /// Whether the round has stored a reference or left a mark that the handover may have to process.
+    has_handover_work: bool,
 }
 
 impl Collector {
@@ -188,6 +191,10 @@ impl Collector {
         }
         progress.add(self.collected().into());
         progress.end(None);
+        let has_handover_work = std::mem::take(&mut self.state.lock().has_handover_work);
+        if has_handover_work || self.collected() != CollectionCounts::default() {
+            handover::wake(&coordinator.replica);
+        }
         self.last_round_duration = coordinator.env.clock.monotonic().saturating_sub(started);
         let is_low_on_space = self.block_store().is_low_on_space();
         self.speed = self.speed.next(is_low_on_space, previous_counts, self.collected());
@@ -283,13 +290,11 @@ impl Collector {
         }
     }
 
-    /// The time with which the deadline of a version is compared. A version that a row has dropped has no upload in
-    /// progress, so it need not wait after a jump. Any other may have one, which a clock that has jumped must not end.
-    fn deadline_clock_us(&self, is_dropped: bool) -> u64 {
-        match is_dropped {
-            true => self.collection_us(0),
-            false => self.coordinator.due_us(),
-        }
+    /// The time with which the deadline of a version is compared. After a forward jump of a single node, it is the clock
+    /// that has set the deadlines of new uploads. A false jump can fail an upload in progress, but cannot lose an
+    /// acknowledged one, because the ballot of an inquiry proves a version dead under any clock.
+    fn deadline_clock_us(&self) -> u64 {
+        self.collection_us(0)
     }
 
     fn block_store(&self) -> BlockStore {

@@ -153,7 +153,7 @@ impl Collector {
     /// Checks a candidate if it is due. Returns it if it stays in the queue, and the change to the queue.
     #[boxed]
     async fn update(&self, version: VersionId, old: Candidate, is_forced: bool) -> Result<Update, BlockStoreError> {
-        let now_us = self.deadline_clock_us(old.is_dropped);
+        let now_us = self.deadline_clock_us();
         // A time far ahead was set by a wrong clock.
         let has_expired = old.wait.retry_us <= now_us || self.coordinator.is_far_ahead(old.wait.retry_us);
         // While space is short, the grace period is shorter and starts earlier.
@@ -187,7 +187,7 @@ impl Collector {
             self.idle_at = None;
         }
         if let Some(bytes) = bytes {
-            let check_us = wait.retry_us.max(self.collection_us(0));
+            let check_us = wait.retry_us.max(self.deadline_clock_us());
             let grace_end_us = wait.grace_end_us.unwrap_or(check_us.saturating_add(self.grace_us()));
             self.reclaimable
                 .add_bytes(wait.reason, grace_end_us.max(check_us), bytes);

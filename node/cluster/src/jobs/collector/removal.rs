@@ -273,7 +273,7 @@ impl Collector {
         let [dead_ms, grace_ms] = [dead_for, grace].map(|time| time.as_millis() as u64);
         if !is_dependent_due::<NodeRules>(row, dead_ms, grace_ms) {
             let retry_us = self
-                .deadline_clock_us(check.is_dropped)
+                .deadline_clock_us()
                 .saturating_add(as_us(grace.saturating_sub(dead_for)));
             check.wait_for(Wait {
                 reason: WaitReason::Grace,
@@ -317,13 +317,9 @@ impl Collector {
         let (Some(proof), Some(now_us)) = (proof, self.coordinator.replica.grace_start_us()) else {
             return Ok(false);
         };
-        // The inquiry can be what has made a returning node learn that it has left the partition.
-        if !self.may_collect(partition, &reference) {
-            return Ok(true);
-        }
         let Some(permit) = self
             .coordinator
-            .permit(Job::Collector, Removal::DeadReference(partition, reference.until))
+            .permit(Job::Collector, Removal::DeadReference(partition))
         else {
             return Ok(false);
         };
@@ -357,7 +353,8 @@ impl Collector {
 
     /// Counts the local blocks that only this version refers to.
     async fn count_blocks(&self, version: VersionId, check: &mut Check) -> Result<(), CellsError> {
-        let references = self.coordinator.replica.block_store().references();
+        let store = self.coordinator.replica.block_store();
+        let references = store.references();
         let mut from = Dependent::prefix(version, REFERENCE);
         let end = end_of(&from);
         loop {
@@ -365,7 +362,7 @@ impl Collector {
             let keys = self.keys(&from, &end, STEP_ENTRIES)?;
             for dependent in keys.iter().filter_map(|key| Dependent::parse(key)) {
                 if let Ok(Some(reference)) = references.get(&dependent)
-                    && self.may_collect(dependent.partition, &reference)
+                    && !store.retains(dependent.partition)
                     && !references.has_others(dependent.partition, &reference)?
                 {
                     check.count_block(reference.block);

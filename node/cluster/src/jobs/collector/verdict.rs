@@ -8,7 +8,6 @@ use std::time::Duration;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{Dead, DeadOwner, Finding, RefersToBlocks, UploadVerdict, upload_verdict};
-use trellis_spec::layout::Partition;
 use trellis_spec::register::{Accepted, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, NeededBy, Row, Upload, VersionId, VersionedKey, bucket_of};
 use trellis_spec::trace::{Record, UploadVerdictStep};
@@ -20,14 +19,12 @@ use super::rate_limit::Speed;
 use super::removal::Stored;
 use super::{Collector, Version, elapsed};
 use crate::blocks::dependents::{Dependent, names};
-use crate::common::job::Job;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::attempt_log::LogVerdict;
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::losses::keys::record_before_drop;
 use crate::inventory::reclaimable::WaitReason;
-use crate::permit::{Removal, owns};
 
 /// What keeps a dependent alive.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -87,20 +84,9 @@ impl Verdict {
 }
 
 impl Collector {
-    /// Whether the collector may drop this reference once its version is dead. If not, the reference needs no place in
-    /// the queue: only a new layout can change the result, and it starts a sweep.
-    pub(super) fn may_collect(&self, partition: Partition, reference: &BlockReference) -> bool {
-        owns(
-            &*self.coordinator,
-            Job::Collector,
-            Removal::DeadReference(partition, reference.until),
-        )
-    }
-
     /// `None` if the dependent is not collected, whatever the verdict.
     pub(super) fn subject_of(&self, dependent: &Dependent, stored: &Stored) -> Option<Subject> {
         let accepted = match stored {
-            Stored::Reference(reference) if !self.may_collect(dependent.partition, reference) => return None,
             Stored::Reference(reference) => {
                 return Some(Subject::Version(
                     (reference.owner.clone(), reference.version),
@@ -134,7 +120,7 @@ impl Collector {
         if !is_dropped && subject.owners().iter().any(is_named_locally) {
             return Verdict::Alive;
         }
-        let now_us = self.deadline_clock_us(is_dropped);
+        let now_us = self.deadline_clock_us();
         match subject {
             Subject::Version(version, until) => self.version_verdict(version, *until, now_us).await,
             Subject::Upload(upload) => self.upload_verdict(upload, now_us).await,

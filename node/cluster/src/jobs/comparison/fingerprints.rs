@@ -72,7 +72,6 @@ impl super::Comparison {
         reports.insert(coordinator.me(), own_fingerprints);
         let difference = Difference {
             doubtful: LeafSet::default(),
-            offsets: Vec::new(),
             has_same_root: true,
             scope: DigestScope::ALL_ROWS,
         };

@@ -12,7 +12,6 @@
 
 mod fingerprints;
 mod missed_writes;
-mod retained;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +39,6 @@ use crate::inventory::repair_state::{RepairState, assigned_partitions};
 use crate::peers::trust::as_us;
 use crate::replica::rows::local::StartedComparison;
 use missed_writes::report_missed_writes;
-use retained::RetainedDifferences;
 
 /// The delay before a partition is due again if it was not found to be in sync. After a lasting failure, it is checked
 /// only if the rule for [retries](crate::inventory::retries) allows that too.
@@ -58,7 +56,6 @@ pub struct Comparison {
     migration: Migration,
     /// The wall-clock time at which the worker was created, in microseconds.
     started_us: u64,
-    retained: RetainedDifferences,
 }
 
 /// The result of checking a partition.
@@ -79,7 +76,6 @@ impl Comparison {
         Comparison {
             migration: migration.for_worker(Job::Comparison, coordinator.replica.repairs().repaired.clone()),
             started_us: coordinator.env.clock.wall_us(),
-            retained: RetainedDifferences::default(),
             coordinator,
         }
     }
@@ -311,7 +307,7 @@ impl Comparison {
         if has_resumed || self.catch_up(partition, difference.doubtful).await {
             difference = compare(&self.coordinator, &place).await?;
         }
-        let mut differing_leaves = self.retained.unexplained(partition, &difference);
+        let mut differing_leaves = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
         let age = self.repairs().disk_scans.age(partition, now);
         // With a single replica, missing block data causes no difference between digests, so those leaves are added
@@ -333,7 +329,6 @@ impl Comparison {
         let repair_result = self.migration.repair(partition, differing_leaves).await;
         self.record_lost(partition, &repair_result);
         if repair_result.is_ok() {
-            self.retained.record(coordinator, &place, &difference);
             self.record_repaired(partition, &differing_leaves).await;
             self.renew_ledger(&place, started, &difference).await;
         }

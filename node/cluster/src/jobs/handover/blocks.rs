@@ -2,14 +2,13 @@
 
 use futures_util::{StreamExt, stream};
 use trellis_env::boxed;
-use trellis_spec::block::DropOutcome;
+use trellis_spec::block::{DropOutcome, MarkedBlock};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::BlockReference;
 
 use super::Handover;
 use super::block_evidence::Disposal;
 use super::pass::Pass;
-use crate::blocks::references::MarkedBlock;
 use crate::common::amount::Amount;
 use crate::common::job::Job;
 use crate::coordinator::routing::place::{Place, Spread};
@@ -30,7 +29,11 @@ impl Handover {
         let replica = &self.coordinator.replica;
         let place = &self.coordinator.place_of(partition, Spread::Majorities);
         let snapshot = self.coordinator.layouts().now();
-        if !is_left(&snapshot, Removal::HandedOverReference(partition, place.view)) {
+        if !is_left(
+            &snapshot,
+            replica.block_store().cleared(),
+            Removal::HandedOverReference(partition, place.view),
+        ) {
             return Err(Interrupted::ViewChanged);
         }
         self.record_cleared(&snapshot, partition, None);
@@ -89,15 +92,15 @@ impl Handover {
             let outcome = store.release(permit, reference.clone(), now_us).await?;
             dropped += usize::from(outcome != DropOutcome::Kept);
             // Downloads in progress continue from the owners, so the block needs no grace period, during which the
-            // evidence would go stale. After a crash, the mark makes the garbage collector delete it.
+            // evidence would go stale. After a crash, the mark makes the garbage collector decide about it.
             if let DropOutcome::Replaced(mark) = outcome
                 && disposals.contains(&Disposal::HandedOver)
-                && let Ok(permit) = self.permit(Removal::Files(partition))
+                && let Ok(permit) = self.permit(Removal::HandedOverFiles(partition, place.view))
             {
                 // The deletion checks the mark under the block's lock, so a reference that has arrived since keeps the data.
                 let _disk = replica.disk_permit().await;
                 store
-                    .delete(&permit, MarkedBlock { partition, block, mark }, now_us, 0)
+                    .delete_handed_over(&permit, MarkedBlock { partition, block, mark }, place.view)
                     .await?;
                 self.coordinator.progress(Job::Handover).add(Amount::block(0));
             }

@@ -1,13 +1,15 @@
 //! Removes the data of partitions that this node has left, including data from before it re-entered a partition.
 //!
 //! The announcements of the owners only start a [handover](trellis_spec::handover). Each row and each block is removed
-//! on their evidence, and the rest is checked again later.
+//! on their evidence, and the rest is checked again later. The handover of a partition of blocks lasts until the garbage
+//! collector has deleted its marked blocks, because a copy of an object may still need one of them.
 
 mod block_evidence;
 mod blocks;
 mod departed;
 mod pass;
 pub(crate) mod report;
+mod retention;
 mod row_evidence;
 mod rows;
 
@@ -15,7 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use trellis_env::{CollectTree, boxed};
+use trellis_spec::block::BlockRecords;
 use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
@@ -29,10 +33,24 @@ use crate::coordinator::Coordinator;
 use crate::inventory::retries::{Attempt, Cause, RetrySchedule};
 use crate::layouts::LayoutSnapshot;
 use crate::permit::{Permit, Removal, is_left, may_run};
+use crate::replica::Replica;
 pub use departed::remove_departed_rows;
 use pass::Pass;
 use report::HandoverState;
 pub use report::{HandoverReport, handover_of};
+pub use retention::{free_retained, retained_bytes};
+
+/// Starts a round of the handover.
+#[derive(Default)]
+struct Wakeup(Notify);
+
+/// Starts a round of the handover, because the references, marks or retained blocks of this node have changed.
+pub(crate) fn wake(replica: &Replica) {
+    // No node has left a partition under the first layout.
+    if replica.layouts().now().newest() > LayoutVersion(1) {
+        replica.private.get::<Wakeup>().0.notify_one();
+    }
+}
 
 /// The job that removes the data of partitions that this node has left.
 pub(super) struct Handover {
@@ -60,6 +78,7 @@ impl Handover {
         let retry_delay = Duration::from_millis(coordinator.limits.sync_retry_delay_ms);
         // Runs continue while idle, to remove data that arrived after its partition was deleted.
         let idle_delay = Duration::from_millis(coordinator.limits.repair_interval_ms);
+        let wakeup = coordinator.replica.private.get::<Wakeup>();
         loop {
             let delay = if self.try_to_leave().await {
                 idle_delay
@@ -75,7 +94,11 @@ impl Handover {
                 }
                 false => retry_delay,
             };
-            runner.when(remaining).await;
+            tokio::select! {
+                biased;
+                () = runner.when(remaining) => {}
+                () = wakeup.0.notified() => {}
+            }
         }
     }
 
@@ -111,19 +134,29 @@ impl Handover {
     /// Removes the rows and blocks that this node no longer needs to keep.
     #[boxed]
     pub(super) async fn leave(&self) -> Result<(), Interrupted> {
+        let retention = self.update_retention().await;
+        self.leave_epochs().await?;
+        Ok(retention?)
+    }
+
+    async fn leave_epochs(&self) -> Result<(), Interrupted> {
         let (coordinator, state) = (&*self.coordinator, &self.state);
         let snapshot = coordinator.layouts().now();
         let mut reports = BTreeMap::new();
         let mut due = Vec::new();
-        for epoch in self.former_epochs(&snapshot).await? {
+        for (epoch, records) in self.former_epochs(&snapshot).await? {
             let mut report = HandoverReport::default();
-            if self.may_leave(&snapshot, epoch) {
+            let may_leave = self.may_leave(&snapshot, epoch);
+            if may_leave && records.is_some_and(|records| !records.has_references) {
+                // The garbage collector starts another round when it has decided about the marks.
+                report = HandoverReport::checking();
+            } else if may_leave {
                 report = self
                     .rechecks
                     .last_failure(epoch)
                     .unwrap_or_else(HandoverReport::checking);
                 due.push(epoch);
-            } else if retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, epoch.partition) {
+            } else if self.is_retained(&snapshot, epoch.partition) {
                 report.is_retained = true;
             } else {
                 report.awaits_sync = true;
@@ -173,6 +206,11 @@ impl Handover {
                 }
             }
             self.record_check(epoch, attempt, &report);
+            if report.is_complete() && coordinator.replica.is_block_partition(epoch.partition) {
+                // A force that follows the report must find the partition cleared.
+                self.clear_if_empty(epoch.partition).await?;
+                report.is_checking = !self.block_records(epoch.partition).await?.is_empty();
+            }
             self.state.set(epoch, report);
             coordinator.progress(Job::Handover).step();
         }
@@ -196,8 +234,12 @@ impl Handover {
         self.rechecks.record(epoch, attempt, failure, now);
     }
 
-    /// The epochs that have data, although the newest layout does not assign them to this node.
-    async fn former_epochs(&self, snapshot: &LayoutSnapshot) -> Result<Vec<PartitionEpoch>, CellsError> {
+    /// The epochs that have data, although the newest layout does not assign them to this node. Those of blocks come
+    /// with their records.
+    async fn former_epochs(
+        &self,
+        snapshot: &LayoutSnapshot,
+    ) -> Result<Vec<(PartitionEpoch, Option<BlockRecords>)>, CellsError> {
         let Peer { me, knowledge } = &snapshot.peer;
         let (replica, Some(newest)) = (&self.coordinator.replica, knowledge.newest()) else {
             return Ok(Vec::new());
@@ -210,7 +252,7 @@ impl Handover {
         while let Some(epoch) = replica.read(|| replica.cells().next_epoch(from)).await? {
             let has_reentered = knowledge.entered(*me, epoch.partition) > Some(epoch.entered);
             if has_reentered || !newest.holds(*me, epoch.partition) {
-                epochs.push(epoch);
+                epochs.push((epoch, None));
             }
             from = PartitionEpoch {
                 entered: epoch.entered.next(),
@@ -219,18 +261,39 @@ impl Handover {
         }
         for partition in newest.block_partitions() {
             let has_left = knowledge.entered(*me, partition).is_some() && !newest.holds(*me, partition);
-            if has_left && replica.read(|| replica.block_store().has_any(partition)).await? {
-                epochs.push(PartitionEpoch::of_blocks(partition));
+            if !has_left {
+                continue;
+            }
+            let records = self.block_records(partition).await?;
+            if !records.is_empty() {
+                epochs.push((PartitionEpoch::of_blocks(partition), Some(records)));
             }
         }
         Ok(epochs)
     }
 
+    async fn block_records(&self, partition: Partition) -> Result<BlockRecords, CellsError> {
+        let replica = &self.coordinator.replica;
+        replica
+            .read(|| replica.block_store().references().records(partition))
+            .await
+    }
+
     fn may_leave(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
+        let replica = &self.coordinator.replica;
         let view = snapshot.peer.knowledge.view(epoch.partition);
-        match self.coordinator.replica.is_block_partition(epoch.partition) {
-            true => is_left(snapshot, Removal::HandedOverReference(epoch.partition, view)),
-            false => is_left(snapshot, Removal::Epoch(epoch)),
+        let removal = match replica.is_block_partition(epoch.partition) {
+            true => Removal::HandedOverReference(epoch.partition, view),
+            false => Removal::Epoch(epoch),
+        };
+        is_left(snapshot, replica.block_store().cleared(), removal)
+    }
+
+    fn is_retained(&self, snapshot: &LayoutSnapshot, partition: Partition) -> bool {
+        let replica = &self.coordinator.replica;
+        match replica.is_block_partition(partition) {
+            true => replica.block_store().cleared().retains(&snapshot.peer, partition),
+            false => retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, partition),
         }
     }
 
@@ -250,6 +313,7 @@ impl Handover {
                 partition,
                 entered,
                 known_at: snapshot.written_at.0,
+                cleared: self.coordinator.replica.block_store().cleared().get(partition),
             }));
         }
     }

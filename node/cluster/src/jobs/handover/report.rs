@@ -17,11 +17,11 @@ use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_stat
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HandoverReport {
-    /// Whether some data has not been checked yet.
+    /// Whether some data has not been checked yet, including marked blocks that the garbage collector has yet to delete.
     pub is_checking: bool,
     /// Whether some owner has not finished its sync.
     pub awaits_sync: bool,
-    /// Whether some data is kept permanently, because a forced layout may have lost it.
+    /// Whether some data is kept, because a forced layout may have lost it.
     pub is_retained: bool,
     /// The owners whose evidence is missing, because they are offline or fail.
     pub silent: BTreeSet<NodeId>,

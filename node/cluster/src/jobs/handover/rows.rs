@@ -23,7 +23,7 @@ impl Handover {
     pub(super) async fn leave_rows<'a>(&'a self, pass: &'a Pass<'a>, epoch: PartitionEpoch) -> Result<(), Interrupted> {
         let (replica, cells) = (&self.coordinator.replica, self.coordinator.replica.cells());
         let snapshot = self.coordinator.layouts().now();
-        if !is_left(&snapshot, Removal::Epoch(epoch)) {
+        if !is_left(&snapshot, replica.block_store().cleared(), Removal::Epoch(epoch)) {
             return Err(Interrupted::ViewChanged);
         }
         self.record_cleared(&snapshot, epoch.partition, Some(epoch.entered));
@@ -69,7 +69,9 @@ impl Handover {
             .newest()
             .is_some_and(|newest| newest.holds(*me, epoch.partition));
         assert!(
-            !permit.is_left(&snapshot) || !is_owner || knowledge.entered(*me, epoch.partition) != Some(epoch.entered),
+            !permit.is_left(&snapshot, self.coordinator.replica.block_store().cleared())
+                || !is_owner
+                || knowledge.entered(*me, epoch.partition) != Some(epoch.entered),
             "the rows that the newest layout assigns to this node are never handed over"
         );
         Ok(permit)

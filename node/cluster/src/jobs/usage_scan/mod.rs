@@ -9,18 +9,20 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
+use trellis_spec::block::Mark;
 use trellis_spec::block::usage::may_remove_files;
 use trellis_spec::layout::Partition;
 use trellis_spec::recovery::Recovery;
 use trellis_spec::row::{BlockName, Placement};
 
+use super::handover;
 use super::runner::Runner;
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::amount::Amount;
 use crate::common::job::Job;
 use crate::coordinator::Coordinator;
 use crate::layouts::recovery::UsageScanRecord;
-use crate::permit::{Removal, may_run, owns, partitions_awaiting_references};
+use crate::permit::{Removal, may_run, partitions_awaiting_references};
 use scan::Scan;
 
 /// The number of files without references that one scan decides. It limits the memory to 16 MiB.
@@ -112,6 +114,7 @@ async fn restore_and_clean(coordinator: &Coordinator) -> Outcome {
         restored: reached(Outcome::Restored, recorded.restored),
         cleaned: reached(Outcome::Cleaned, recorded.cleaned),
     });
+    handover::wake(&coordinator.replica);
     let reason = "the scan needs replies from all nodes, and no lost objects; it will be retried";
     progress.end((outcome != Outcome::Cleaned).then(|| reason.to_owned()));
     outcome
@@ -167,11 +170,19 @@ async fn decide_files(
     let (store, mut removed) = (coordinator.replica.block_store(), 0_u64);
     let is_proven = is_audited && has_restored_all && evidence.proves_unused::<NodeRules>();
     let mut outcome = Outcome::Cleaned;
-    for file in files {
-        let removal = Removal::Files(partition_of(file));
-        if !owns(coordinator, Job::UsageScan, removal) {
-            continue;
+    // A retained file needs no proof, because only an operator's command frees it.
+    let (retained, removable): (Vec<&BlockName>, Vec<&BlockName>) =
+        files.iter().partition(|file| store.retains(partition_of(file)));
+    for file in retained {
+        let _disk = coordinator.replica.disk_permit().await;
+        let since_us = coordinator.creation_us();
+        // The record would hide a file whose reference has yet to be restored from the next scan.
+        if !has_restored_all || store.retain_unreferenced(*file, Mark { since_us }).await.is_err() {
+            outcome = Outcome::Restored;
         }
+    }
+    for file in removable {
+        let removal = Removal::UnreferencedFile(partition_of(file));
         let _disk = coordinator.replica.disk_permit().await;
         let is_decided = match coordinator
             .permit(Job::UsageScan, removal)

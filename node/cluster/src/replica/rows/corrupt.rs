@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{
-    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT, DISAGREEMENTS, GARBAGE, HEADS,
-    INLINE_BODIES, LAYOUTS, SCRUB, TALLIES, WATERMARKS,
+    BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLEARED_PARTITIONS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT,
+    DISAGREEMENTS, GARBAGE, HEADS, INLINE_BODIES, LAYOUTS, RETAINED_BLOCKS, SCRUB, TALLIES, WATERMARKS,
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
@@ -19,6 +19,7 @@ use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Batch, Change, Position, RowsError, SpaceClass, cold, corrupt_key};
 
+use crate::blocks::references::{RetainedBlock, partition_of};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use crate::replica::Replica;
 use crate::replica::cells::writer::Writer;
@@ -204,6 +205,16 @@ impl RowRepair<'_> {
             // reference.
             Some(&CONVERSIONS) => Change::Put(Bytes::new()),
             Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.dates().creation_us))),
+            Some(&RETAINED_BLOCKS) => {
+                let mark = derived::mark(self.replica.dates().creation_us);
+                Change::Put(encode(&RetainedBlock { mark, bytes: 0 }))
+            }
+            // The version in memory is zero if the row was already corrupt at the start.
+            Some(&CLEARED_PARTITIONS) => {
+                let cleared = self.replica.block_store().cleared();
+                let version = partition_of(physical_key).map(|partition| cleared.get(partition));
+                Change::Put(encode(&version.unwrap_or_default()))
+            }
             // Most hints of the garbage collector have no value, and it replaces the others with a default.
             Some(&GARBAGE) => Change::Put(encode(&())),
             // The scrub starts over, the next start checks the block files and counts the usage again, and the date is
