@@ -29,6 +29,7 @@ mod large;
 mod lasting_faults;
 mod lost;
 mod lost_reports;
+mod marked_blocks;
 mod misses;
 mod object_counts;
 mod on_disk;

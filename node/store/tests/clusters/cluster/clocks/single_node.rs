@@ -68,6 +68,23 @@ fn single_node_that_is_often_off_frees_deleted_objects_but_expires_none() {
 }
 
 #[test]
+fn single_node_that_is_often_off_frees_a_failed_upload() {
+    Simulation::run(16, |simulation| async move {
+        let mut cluster = start(&simulation, 1).await;
+        let block_bytes = cluster.world.limits.block_bytes;
+        let blocks = |count: u8| -> Vec<u8> { (0..count).flat_map(|seed| vec![seed; block_bytes]).collect() };
+        cluster.nodes[0].durable.blocks.set_capacity(5 * block_bytes as u64 / 2);
+        cluster.restart_with_clock(0, WEEK_US);
+        assert!(cluster.put(0, "too large", &blocks(4).into()).await.is_err());
+        assert!(!cluster.stored_blocks().is_empty());
+        simulation.sleep(COLLECTION_TIME).await;
+        assert!(matches!(cluster.clock_trust(0), Trust::Jumped { .. }));
+        assert!(cluster.stored_blocks().is_empty());
+        cluster.put(0, "smaller", &blocks(2).into()).await.unwrap();
+    });
+}
+
+#[test]
 fn grace_period_starts_with_the_first_round_after_a_long_shutdown() {
     Simulation::run(15, |simulation| async move {
         let mut cluster = start(&simulation, 1).await;

@@ -36,12 +36,13 @@ fn clock_that_is_behind_does_not_shorten_the_grace_period() {
         simulation.sleep(GRACE / 4).await;
         former_owner.process.jump_clock(4 * YEAR_US);
         simulation.sleep(GRACE / 4).await;
-        assert!(cluster.handover().await.is_complete());
+        assert!(cluster.handover().await.is_checking, "the block is still marked");
         start_collector(0);
         simulation.sleep(GRACE / 2).await;
         assert_eq!(former_owner.durable.blocks.names().len(), 1);
 
         simulation.sleep(2 * GRACE).await;
         assert!(former_owner.durable.blocks.names().is_empty());
+        assert!(cluster.handover().await.is_complete());
     });
 }

@@ -13,6 +13,7 @@ mod left_out;
 mod losses;
 mod lost_gates;
 mod remaining_owners;
+mod retention;
 mod shared_blocks;
 mod stale_values;
 

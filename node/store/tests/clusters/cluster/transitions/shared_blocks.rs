@@ -2,27 +2,21 @@
 //!
 //! Node 0 is offline while node 3 replaces it. All nodes run their garbage collectors.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use trellis_cluster::{ElectionResult, Limits, elect, force};
+use trellis_cluster::Limits;
 use trellis_env::tags::table::BLOCK_REFERENCES;
-use trellis_s3api::bucket::BucketName;
-use trellis_s3api::store::ObjectStore;
-use trellis_spec::flaw::Sound;
-use trellis_spec::layout::Layout;
 use trellis_storage::BlockName;
 
 use super::handover::{MINUTE, OWNERS, large};
 use super::{Cluster, Simulation};
-use crate::fixtures::origin;
 
 /// Longer than the upload timeout, the grace period and several rounds of the collector and the handover together.
-const COLLECTION_TIME: Duration = Duration::from_secs(300);
+pub(super) const COLLECTION_TIME: Duration = Duration::from_secs(300);
 
 impl Cluster {
     /// The first three nodes own the object `original`.
-    async fn with_collectors(simulation: &Simulation, nodes: u8) -> Self {
+    pub(super) async fn with_collectors(simulation: &Simulation, nodes: u8) -> Self {
         let limits = Limits {
             upload_timeout_max_s: 30,
             upload_timeout_min_s: 10,
@@ -50,7 +44,7 @@ impl Cluster {
         cluster
     }
 
-    fn blocks_on(&self, node: usize) -> Vec<BlockName> {
+    pub(super) fn blocks_on(&self, node: usize) -> Vec<BlockName> {
         self.nodes[node].durable.blocks.names()
     }
 }
@@ -99,70 +93,23 @@ fn block_of_a_renamed_object_is_kept_while_the_owners_cannot_store_it() {
 }
 
 #[test]
-fn block_of_a_deleted_object_is_removed_once_all_owners_have_replied() {
+fn block_of_a_deleted_object_is_removed_once_a_majority_of_the_owners_has_replied() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::with_collectors(&simulation, 4).await;
         cluster.replace_offline_node(&simulation).await;
         cluster.delete(1, "original").await.unwrap();
         simulation.sleep(COLLECTION_TIME).await;
         assert_eq!(cluster.blocks_on(1), []);
-        cluster.nodes[3].process.crash();
+        cluster.nodes[2..].iter().for_each(|node| node.process.crash());
         cluster.start_former_owner(&simulation).await;
         assert_eq!(cluster.blocks_on(0).len(), 1);
-        assert_eq!(cluster.handover().await.silent, [cluster.nodes[3].member.id].into());
+        assert!(!cluster.handover().await.is_complete());
 
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        simulation.sleep(2 * MINUTE).await;
+        assert_eq!(cluster.blocks_on(0), []);
         cluster.restart(3, cluster.nodes[3].durable.rows.clone());
         simulation.sleep(2 * MINUTE).await;
         cluster.assert_handed_over().await;
-    });
-}
-
-#[test]
-fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_again() {
-    const LOST: [usize; 3] = OWNERS;
-    Simulation::run(4, |simulation| async move {
-        let mut cluster = Cluster::with_collectors(&simulation, 5).await;
-        let retained = [BlockName::of(&large(1))];
-        // Node 0 keeps its data, because one of the new owners never finishes its sync.
-        cluster.nodes[3].process.crash();
-        cluster.elect_owners(1, &[2, 3, 4]).await;
-        cluster.await_transition(&simulation, 1).await;
-        LOST.iter().for_each(|node| cluster.nodes[*node].process.crash());
-        simulation.sleep(MINUTE).await;
-        let forced = cluster.forced_layout(4, 1, &LOST, &[5]);
-        assert_eq!(
-            force(&cluster.nodes[4].coordinator, &forced).await.unwrap(),
-            ElectionResult::Won
-        );
-        simulation.sleep(COLLECTION_TIME).await;
-        assert!(cluster.nodes[0].coordinator.recovery.now().allows_deletion::<Sound>());
-        assert_eq!(cluster.blocks_on(0), retained);
-
-        let returned = Layout {
-            forced: None,
-            ..cluster.forced_layout(4, 2, &LOST, &[1, 5])
-        };
-        assert_eq!(
-            elect(&cluster.nodes[4].coordinator, returned).await.unwrap(),
-            ElectionResult::Won
-        );
-        cluster.await_transition(&simulation, 4).await;
-        let name = BucketName::parse("later").unwrap();
-        cluster.bucket = cluster.nodes[4]
-            .store
-            .create_bucket(&origin(), &name, None)
-            .await
-            .unwrap();
-        cluster.put(4, "later", &large(2)).await.unwrap();
-        assert_eq!(cluster.blocks_on(0).len(), 2);
-        cluster.delete(4, "later").await.unwrap();
-        simulation.sleep(COLLECTION_TIME).await;
-        assert_eq!(cluster.blocks_on(0), retained);
-
-        // The digests differ permanently, but the repair does not pull the retained reference in every round.
-        let pulled = || cluster.nodes[0].pulled.references.load(Ordering::Relaxed);
-        let pulled_before = pulled();
-        simulation.sleep(COLLECTION_TIME).await;
-        assert_eq!(pulled(), pulled_before);
     });
 }
