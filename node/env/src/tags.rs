@@ -71,6 +71,8 @@ pub mod table {
         /// The blocks whose [shares](trellis_spec::share) must be checked, by partition. A row whose key ends at the
         /// partition records the settings for which all its blocks were queued.
         CONVERSIONS = b'C';
+        /// The marks of blocks that a former owner cannot delete, because a disk has failed. Earlier releases ignore them.
+        STRANDED_BLOCKS = b'D';
         /// K2V items, without the content of their values.
         ITEMS = b'K';
         /// The [cleared version](trellis_spec::block::retains_blocks) of each partition of blocks. Earlier releases
@@ -202,6 +204,7 @@ mod tests {
     fn table_tags_keep_their_released_values() {
         assert_eq!(table::CORRUPT_KEYS, b'!');
         assert_eq!(table::BUCKET_ITEM_SUMS, b'B');
+        assert_eq!(table::STRANDED_BLOCKS, b'D');
         assert_eq!(table::ITEMS, b'K');
         assert_eq!(table::CLEARED_PARTITIONS, b'L');
         assert_eq!(table::PARTITION_KEY_SUMS, b'P');

@@ -307,6 +307,10 @@ pub trait Blocks: Send + Sync {
     fn is_disk_offline(&self) -> bool {
         false
     }
+    /// Whether every disk is online and open for writing, so that any block can be removed.
+    fn accepts_removals(&self) -> bool {
+        !self.is_disk_offline() && self.check_open().is_ok()
+    }
     /// Whether there are several disks, so that a block may not be on its preferred one.
     fn is_spread(&self) -> bool {
         false

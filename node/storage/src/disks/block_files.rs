@@ -244,6 +244,10 @@ impl Blocks for BlockFiles {
         self.disks.is_any_offline()
     }
 
+    fn accepts_removals(&self) -> bool {
+        self.disks.are_all_open()
+    }
+
     fn is_spread(&self) -> bool {
         self.disks.count() > 1
     }

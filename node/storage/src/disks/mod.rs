@@ -128,6 +128,12 @@ impl Disks {
         targets.filter_map(Disk::dir).any(|target| target.accepts_blocks())
     }
 
+    /// Whether no disk is offline or rejects writes.
+    pub(crate) fn are_all_open(&self) -> bool {
+        let mut dirs = self.disks.iter().filter_map(Disk::dir);
+        !self.is_any_offline() && dirs.all(|dir| dir.check_open().is_ok())
+    }
+
     /// Fails unless at least one disk accepts writes.
     pub(crate) fn check_open(&self) -> Result<(), BlocksError> {
         let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);

@@ -311,6 +311,11 @@ impl Blocks for MemoryBlocks {
         Box::pin(std::future::ready(accepts))
     }
 
+    fn accepts_removals(&self) -> bool {
+        let contents = self.disk.contents();
+        !contents.offline && !contents.closed
+    }
+
     fn is_disk_offline(&self) -> bool {
         self.disk.contents().offline
     }
