@@ -13,7 +13,8 @@ use trellis_env::tags::garbage_record::{DROPPED, NOTICES};
 use trellis_env::tags::message::GARBAGE;
 use trellis_link::Message;
 use trellis_spec::block::RefersToBlocks;
-use trellis_spec::layout::Partition;
+use trellis_spec::layout::{Partition, retains_permanently};
+use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{RowKey, VersionId};
@@ -92,6 +93,13 @@ pub(super) async fn look_up(replica: &Replica, lookups: &[Lookup]) -> Vec<bool> 
 /// Whether this node's copy of the row refers to the version. The copy may be stale, but its replacement then causes a
 /// notice. A pending version does not count, because only a quorum decides it.
 pub(super) fn is_named(replica: &Replica, (version, partition, key): &Lookup) -> bool {
+    let snapshot = replica.layouts().now();
+    let Peer { me, knowledge } = &snapshot.peer;
+    let is_owner = knowledge.newest().is_some_and(|newest| newest.holds(*me, *partition));
+    // A forced layout may have lost the row that a former owner retains, in which case no notice follows.
+    if !is_owner && retains_permanently(knowledge, *me, *partition) {
+        return false;
+    }
     let cell = (replica.epoch(*partition)).and_then(|epoch| replica.cells().load(epoch, key, Fetch::Metadata).ok());
     let row = cell.as_ref().and_then(|cell| live(&cell.value));
     row.is_some_and(|row| row.names(*version) && row.version().is_none_or(|version| version.is_live()))

@@ -124,18 +124,21 @@ fn stale_references_of_the_other_owners_do_not_keep_a_block() {
 #[test]
 fn marked_block_waits_for_a_quorum() {
     Simulation::run(5, |simulation| async move {
-        let mut cluster = Cluster::with_original(&simulation).await;
+        let cluster = Cluster::with_original(&simulation).await;
         cluster.delete(0, "original").await.unwrap();
         cluster.nodes[0].start_collector();
         simulation.sleep(MARKING_TIME).await;
         assert_eq!(cluster.references_on(0), []);
-        cluster.nodes[1..].iter().for_each(|node| node.process.crash());
+        // Without its disk, an owner fails the inspection.
+        cluster.nodes[1..]
+            .iter()
+            .for_each(|node| node.durable.blocks.set_offline(true));
         simulation.sleep(2 * GRACE).await;
         assert!(cluster.has_original_block(0));
         let reclaimable = &cluster.nodes[0].coordinator.replica.repairs().reclaimable;
         assert!(reclaimable.waiting_for(WaitReason::Quorum) >= body().len() as u64);
 
-        cluster.restart(1, cluster.nodes[1].durable.rows.clone());
+        cluster.nodes[1].durable.blocks.set_offline(false);
         simulation.sleep(MARKING_TIME).await;
         assert!(!cluster.has_original_block(0));
     });

@@ -25,13 +25,13 @@ impl Cluster {
         cluster.elect_owners(1, &[2, 3, 4]).await;
         cluster.await_transition(simulation, 1).await;
         OWNERS.iter().for_each(|node| cluster.nodes[*node].process.crash());
+        simulation.sleep(MINUTE).await;
         before_force(&cluster);
         cluster.force_without_owners(simulation).await;
         cluster
     }
 
     async fn force_without_owners(&self, simulation: &Simulation) {
-        simulation.sleep(MINUTE).await;
         let forced = self.forced_layout(4, 1, &OWNERS, &[5]);
         let result = force(&self.nodes[4].coordinator, &forced).await;
         assert_eq!(result.unwrap(), ElectionResult::Won);
@@ -90,6 +90,7 @@ fn node_that_had_finished_its_handover_frees_space_after_a_force() {
         simulation.sleep(MINUTE).await;
         cluster.assert_handed_over().await;
         OWNERS.iter().for_each(|node| cluster.nodes[*node].process.crash());
+        simulation.sleep(MINUTE).await;
         cluster.force_without_owners(&simulation).await;
         cluster.return_and_delete_later_object(&simulation).await;
         assert_eq!(cluster.blocks_on(0), []);
