@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use trellis_env::tags::table::{
     BLOCK_MARKS, BLOCK_REFERENCES, CORRUPT_KEYS, DISAGREEMENTS, HEADS, INLINE_BODIES, ITEM_VALUES, LAYOUTS,
-    RETAINED_BLOCKS, TALLIES,
+    RETAINED_BLOCKS, STRANDED_BLOCKS, TALLIES,
 };
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
@@ -179,7 +179,7 @@ impl Salvage<'_> {
             (Some(Remnant::Lost), None)
                 if matches!(
                     physical_key.first(),
-                    Some(&(BLOCK_REFERENCES | BLOCK_MARKS | RETAINED_BLOCKS))
+                    Some(&(BLOCK_REFERENCES | BLOCK_MARKS | RETAINED_BLOCKS | STRANDED_BLOCKS))
                 ) =>
             {
                 self.lost.push(None);

@@ -7,13 +7,14 @@
 //! removes a reference (`RunningTotal`).
 
 mod retained;
+mod stranded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, RETAINED_BLOCKS};
+use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, RETAINED_BLOCKS, STRANDED_BLOCKS};
 use trellis_locks::Mutex;
 use trellis_spec::block::{Mark, MarkedBlock, ReferenceState};
 use trellis_spec::digest::leaves::Tree;
@@ -298,10 +299,10 @@ impl References {
         })
     }
 
-    /// Whether the block whose copy or fragment has this name has a reference, a mark or a record of retention, even a
-    /// corrupt one.
+    /// Whether the block whose copy or fragment has this name is referenced, marked, retained or stranded, even by a
+    /// corrupt row.
     pub(crate) fn has_record_of(&self, partition: Partition, file: BlockName) -> Result<bool, CellsError> {
-        for table in [BLOCK_REFERENCES, BLOCK_MARKS, RETAINED_BLOCKS] {
+        for table in [BLOCK_REFERENCES, BLOCK_MARKS, RETAINED_BLOCKS, STRANDED_BLOCKS] {
             let from = physical(table, PartitionEpoch::of_blocks(partition), common_prefix(&file));
             if !self.rows.keys(&from, &end_of(&from), 1)?.value.is_empty() {
                 return Ok(true);
@@ -330,7 +331,16 @@ impl References {
 
     /// A page of at most `limit` marked blocks, across all partitions.
     pub(crate) fn walk_marks(&self, from: Option<Bookmark>, limit: usize) -> Result<ScanPage<MarkedBlock>, CellsError> {
-        self.page(BLOCK_MARKS, from, limit, |key, value| {
+        self.page_of_marks(BLOCK_MARKS, from, limit)
+    }
+
+    fn page_of_marks(
+        &self,
+        table: u8,
+        from: Option<Bookmark>,
+        limit: usize,
+    ) -> Result<ScanPage<MarkedBlock>, CellsError> {
+        self.page(table, from, limit, |key, value| {
             let name = key.get(PREFIX_BYTES..)?.try_into().ok()?;
             let mark = decode(value).ok()?;
             Some(MarkedBlock {

@@ -1,5 +1,8 @@
 //! Deletes the files of marked blocks: on a quorum's evidence that they are unused, or after their handover.
 
+use std::time::Duration;
+
+use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{MarkedBlock, ReferenceState, Unused, removable};
 use trellis_spec::layout::View;
@@ -8,6 +11,8 @@ use trellis_spec::trace::{DeleteStep, Record};
 use trellis_storage::BlocksError;
 
 use super::{BlockStore, BlockStoreError, Inner};
+use crate::common::keyspace::CellsError;
+use crate::common::reader::read;
 use crate::permit::{Permit, Removal};
 
 /// The result of an attempt to delete a block.
@@ -18,6 +23,10 @@ pub(crate) enum DeleteOutcome {
     /// The data stays: its mark or the view has changed, its grace period has not ended, or its disk is unavailable.
     Kept,
 }
+
+const PAGE_BLOCKS: usize = 256;
+/// The delay between two pages, which lets other tasks run.
+const PAGE_DELAY: Duration = Duration::from_millis(1);
 
 impl BlockStore {
     /// Deletes a block's data if its grace period has ended, and the evidence still holds.
@@ -48,17 +57,46 @@ impl BlockStore {
         let deletion = async move { inner.delete(marked, holds, marked.mark.since_us, 0).await };
         self.run_to_completion("delete a block", deletion).await
     }
+
+    /// Marks the stranded blocks again if all disks accept removals. Their deletion then needs new evidence, because
+    /// they may have become the last copies since.
+    #[boxed]
+    pub(crate) async fn mark_stranded(&self) -> Result<(), CellsError> {
+        let inner = &*self.inner;
+        let mut from = None;
+        while inner.blocks.accepts_removals() {
+            let page = read(&*inner.rows, || {
+                inner.references.walk_stranded(from.clone(), PAGE_BLOCKS)
+            })
+            .await?;
+            for MarkedBlock { partition, block, mark } in page.found {
+                inner.rows.ready().await?;
+                let _lock = inner.lock(block).await;
+                let state = read(&*inner.rows, || inner.references.state_of(partition, block)).await?;
+                // The node may have received another reference meanwhile.
+                let mark = (state.value == ReferenceState::Unknown).then_some(mark);
+                inner.references.unstrand(partition, block, mark)?;
+            }
+            from = page.next;
+            if from.is_none() {
+                break;
+            }
+            self.env.clock.sleep(PAGE_DELAY).await;
+        }
+        Ok(())
+    }
 }
 
 impl Inner {
     /// Deletes a block's data if the caller's evidence `holds` for the block's state and the partition's view.
     async fn delete(
         &self,
-        MarkedBlock { partition, block, .. }: MarkedBlock,
+        marked: MarkedBlock,
         holds: impl Fn(ReferenceState, View) -> bool,
         now_us: u64,
         grace_us: u64,
     ) -> Result<DeleteOutcome, BlockStoreError> {
+        let MarkedBlock { partition, block, .. } = marked;
         // The lock keeps new references out until the files are gone. An upload then finds no data, and sends it.
         let _lock = self.lock(block).await;
         let state = self.references.state_of(partition, block)?;
@@ -96,13 +134,19 @@ impl Inner {
             !self.cleared.retains(&snapshot.peer, partition),
             "no block of a retained partition is deleted"
         );
+        let is_owner = (snapshot.newest_layout()).is_some_and(|newest| newest.holds(snapshot.peer.me, partition));
         drop(snapshot);
         match self
             .remove_pieces(block, collected::<NodeRules>(assignment.possible))
             .await
         {
-            // An unavailable disk may also hold the data, and a read-only one keeps it, so the deletion mark stays.
-            Err(BlocksError::Offline { .. } | BlocksError::Closed { .. }) => return Ok(DeleteOutcome::Kept),
+            // An unavailable disk may also hold the data, and a read-only one keeps it, so a record must stay.
+            Err(BlocksError::Offline { .. } | BlocksError::Closed { .. }) => {
+                if !is_owner {
+                    self.references.strand(marked)?;
+                }
+                return Ok(DeleteOutcome::Kept);
+            }
             removed => removed?,
         }
         // The mark is removed last, so that a crash leaves no file that the collector cannot find.

@@ -1,4 +1,4 @@
-//! Finds and removes the files that have no *record*: a reference, a deletion mark or a record of retention.
+//! Finds and removes the files that have no *record*: their block is not referenced, marked, retained or stranded.
 
 use trellis_env::boxed;
 use trellis_spec::row::BlockName;

@@ -133,7 +133,11 @@ impl Collector {
             .block_store()
             .delete_unused(&permit, unused, now_us, grace_us)
             .await?;
-        self.state.lock().collected.blocks += u64::from(outcome == DeleteOutcome::Done);
+        match outcome {
+            DeleteOutcome::Done => self.state.lock().collected.blocks += 1,
+            // The block may be stranded now, which completes its handover.
+            DeleteOutcome::Kept => self.state.lock().has_handover_work = true,
+        }
         Ok(None)
     }
 

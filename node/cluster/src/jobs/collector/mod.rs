@@ -113,7 +113,7 @@ struct State {
     /// The monotonic time at which each candidate with a deadline far in the future was found replaced.
     replaced_since: BTreeMap<VersionId, Duration>,
     undecided: Undecided,
-    /// Whether the round has stored a reference or left a mark that the handover may have to process.
+    /// Whether the round has found or changed a mark in a way that can concern the handover.
     has_handover_work: bool,
 }
 

@@ -30,6 +30,7 @@ use super::runner::Runner;
 use crate::common::job::Job;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::Spread;
 use crate::inventory::retries::{Attempt, Cause, RetrySchedule};
 use crate::layouts::LayoutSnapshot;
 use crate::permit::{Permit, Removal, is_left, may_run};
@@ -149,7 +150,7 @@ impl Handover {
             let may_leave = self.may_leave(&snapshot, epoch);
             if may_leave && records.is_some_and(|records| !records.has_references) {
                 // The garbage collector starts another round when it has decided about the marks.
-                report = HandoverReport::checking();
+                report = self.report_on_marks(epoch.partition);
             } else if may_leave {
                 report = self
                     .rechecks
@@ -270,6 +271,20 @@ impl Handover {
             }
         }
         Ok(epochs)
+    }
+
+    /// The report about a partition whose marked blocks wait for the garbage collector.
+    fn report_on_marks(&self, partition: Partition) -> HandoverReport {
+        let coordinator = &*self.coordinator;
+        let owners = coordinator.place_of(partition, Spread::Majorities).sets;
+        if owners.has_quorum(|owner| coordinator.is_connected(owner)) {
+            return HandoverReport::checking();
+        }
+        let members = owners.members().into_iter();
+        HandoverReport {
+            silent: members.filter(|owner| !coordinator.is_connected(*owner)).collect_tree(),
+            ..HandoverReport::default()
+        }
     }
 
     async fn block_records(&self, partition: Partition) -> Result<BlockRecords, CellsError> {

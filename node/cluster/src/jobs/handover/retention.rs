@@ -76,7 +76,7 @@ impl Handover {
         let Some(newest) = snapshot.newest_layout() else {
             return Ok(());
         };
-        let mut result = Ok(());
+        let mut result = self.coordinator.replica.block_store().mark_stranded().await;
         for partition in newest.block_partitions() {
             result = result.and(self.update_partition(partition).await);
         }

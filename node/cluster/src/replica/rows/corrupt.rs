@@ -9,7 +9,8 @@ use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{
     BLOCK_MARKS, BLOCK_SCANS, CEILINGS, CLEARED_PARTITIONS, CLOCK, CONVERSIONS, CORRUPT_KEYS, COUNTED_AT,
-    DISAGREEMENTS, GARBAGE, HEADS, INLINE_BODIES, LAYOUTS, RETAINED_BLOCKS, SCRUB, TALLIES, WATERMARKS,
+    DISAGREEMENTS, GARBAGE, HEADS, INLINE_BODIES, LAYOUTS, RETAINED_BLOCKS, SCRUB, STRANDED_BLOCKS, TALLIES,
+    WATERMARKS,
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
@@ -204,7 +205,9 @@ impl RowRepair<'_> {
             // A block's deletion mark can be rewritten safely, because it has no effect while the block has a
             // reference.
             Some(&CONVERSIONS) => Change::Put(Bytes::new()),
-            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.dates().creation_us))),
+            Some(&(BLOCK_MARKS | STRANDED_BLOCKS)) => {
+                Change::Put(encode(&derived::mark(self.replica.dates().creation_us)))
+            }
             Some(&RETAINED_BLOCKS) => {
                 let mark = derived::mark(self.replica.dates().creation_us);
                 Change::Put(encode(&RetainedBlock { mark, bytes: 0 }))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use trellis_cluster::Limits;
+use trellis_cluster::{HandoverReport, Limits};
 use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_storage::BlockName;
 
@@ -90,6 +90,27 @@ fn block_of_a_renamed_object_is_kept_while_the_owners_cannot_store_it() {
             cluster.assert_handed_over().await;
         });
     }
+}
+
+#[test]
+fn node_with_a_failed_disk_completes_its_handover_and_empties_the_disk_when_it_returns() {
+    Simulation::run(5, |simulation| async move {
+        let mut cluster = Cluster::with_collectors(&simulation, 4).await;
+        cluster.put(0, "deleted", &large(2)).await.unwrap();
+        cluster.replace_offline_node(&simulation).await;
+        cluster.delete(1, "deleted").await.unwrap();
+        cluster.nodes[0].durable.blocks.set_offline(true);
+        cluster.start_former_owner(&simulation).await;
+        for _ in 0..COLLECTION_TIME.as_secs() {
+            assert_eq!(cluster.handover().await, HandoverReport::default());
+            simulation.sleep(Duration::from_secs(1)).await;
+        }
+
+        cluster.nodes[0].durable.blocks.set_offline(false);
+        assert_eq!(cluster.blocks_on(0).len(), 2);
+        simulation.sleep(COLLECTION_TIME).await;
+        cluster.assert_handed_over().await;
+    });
 }
 
 #[test]
