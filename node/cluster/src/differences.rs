@@ -24,6 +24,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Place;
 use crate::replica::Replica;
+use crate::replica::digest::REFERENCES_ONLY;
 
 /// The timeout for a root. The replica may first have to read the whole partition, and check each of its blocks on
 /// disk.
@@ -91,9 +92,9 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
     Some(second.and(compare_once(coordinator, place, scope).await?))
 }
 
-/// The leaves in which no quorum has this node's data, after a single round. Writes in flight can be among the causes.
-pub(crate) async fn doubtful_leaves(coordinator: &Coordinator, place: &Place) -> Option<LeafSet> {
-    Some(compare_once(coordinator, place, DigestScope::ALL_ROWS).await?.doubtful)
+/// The leaves of a partition of blocks in which no quorum has this node's references, after a single round.
+pub(crate) async fn leaves_with_other_references(coordinator: &Coordinator, place: &Place) -> Option<LeafSet> {
+    Some(compare_once(coordinator, place, REFERENCES_ONLY).await?.doubtful)
 }
 
 fn without_old_tombstones(coordinator: &Coordinator) -> DigestScope {

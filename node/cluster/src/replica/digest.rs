@@ -34,6 +34,12 @@ use crate::common::running_total::ScanProgress;
 
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 
+/// The scope that covers only the references of a partition of blocks, and so needs no check of its files. 0.5.0 ignores
+/// the scope of such a partition, and also sets apart the leaves with missing blocks.
+pub(crate) const REFERENCES_ONLY: DigestScope = DigestScope::Values {
+    tombstones_since_us: u64::MAX,
+};
+
 /// Computes and serves the digest trees of a replica's partitions.
 pub struct Digests<'a> {
     pub(super) replica: &'a Replica,
@@ -72,6 +78,10 @@ impl Digests<'_> {
         }
         self.replica.admit(context)?;
         let references = self.sum_of_references(context.partition).await?;
+        if scope == REFERENCES_ONLY {
+            self.replica.admit(context)?;
+            return Ok(references.tree);
+        }
         // Check the blocks after the references, so that every block in the tree is either present or reported missing.
         let missing = self
             .missing_blocks(context.partition, &references)

@@ -17,7 +17,7 @@ use trellis_spec::row::{BlockName, BlockReference};
 use super::verdict::{Subject, Verdict};
 use super::{Collector, Version};
 use crate::coordinator::routing::place::Place;
-use crate::differences::doubtful_leaves;
+use crate::differences::leaves_with_other_references;
 
 /// The number of lists that are requested from each owner, on average. A busy block waits for the next pass.
 const LISTS_PER_OWNER: usize = 3;
@@ -64,7 +64,7 @@ impl Collector {
         if !is_possible || is_own_vote_enough || pass.has_slow_comparison.load(Ordering::Relaxed) {
             return None;
         }
-        let comparison = doubtful_leaves(coordinator, place);
+        let comparison = leaves_with_other_references(coordinator, place);
         let result = coordinator.env.timeout(coordinator.block_timeout(), comparison).await;
         pass.has_slow_comparison.fetch_or(result.is_err(), Ordering::Relaxed);
         result.ok().flatten()
