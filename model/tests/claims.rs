@@ -139,6 +139,8 @@ claim_tests! {
     caches,
     page_settling,
     handover,
+    block_deletion,
+    retention,
     cleanup,
     healing,
     lost_rows,

@@ -299,13 +299,11 @@ pub(super) fn handover() -> Claim {
         name: "handover",
         sentence: "A former owner never removes the last intact copy of a block, or of an inline body that a quorum \
                    can name. It keeps a row whose metadata the owners have lost, and no node collects that row's blocks. \
-                   It keeps a block that a copy shares with a dead version, and the blocks that a forced layout makes it \
-                   retain. It removes a row or a block once the owners need nothing.",
+                   It removes a row or a block once the owners need nothing.",
         source: "own",
         sizes: vec![
             size(Topic::Handover, "h:WCHGB", 8_756),
             size(Topic::Handover, "hl:WCH", 892),
-            size(Topic::SharedBlock, "b:CXOHGF", 14_463),
         ],
         mutants: vec![
             mutant(Flaw::BlocksDroppedOnAnnouncement, "h:B"),
@@ -314,15 +312,6 @@ pub(super) fn handover() -> Claim {
             mutant(Flaw::PlaceholderTakenForReplacement, "h:CH"),
             mutant(Flaw::MixedEvidenceTrusted, "hl:WCH"),
             mutant(Flaw::PlaceholderProvesDead, "h:CG"),
-            self::mutant(Flaw::DeadVersionReleasesBlock, Topic::SharedBlock, "b:CXH"),
-            Mutant::named(
-                "former-owner-collects",
-                "the garbage collector drops no reference in a partition that its node has left",
-                Flaw::DeadVersionReleasesBlock,
-                nearest(Topic::SharedBlock, "b:CXG"),
-            ),
-            self::mutant(Flaw::SilentOwnerHasNoReference, Topic::SharedBlock, "b:CXH"),
-            self::mutant(Flaw::RetainedReferenceCollected, Topic::SharedBlock, "b:GF"),
         ],
     }
 }
@@ -452,8 +441,9 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::Grace | Topic::Unreferenced | Topic::JumpedClock => "shared blocks",
         Topic::ReadModes | Topic::Caches => "one site",
         Topic::Pages => "two keys",
-        Topic::Tenures | Topic::Handover | Topic::SharedBlock | Topic::PageSettling => "four layouts",
+        Topic::Tenures | Topic::Handover | Topic::PageSettling => "four layouts",
         Topic::Upkeep => "one row",
+        Topic::MarkedBlock => "one block",
         Topic::LostValues | Topic::FullItems | Topic::Markers => "one value",
         Topic::HealingTimers => "timing",
         Topic::HealingGuards => "placement",
@@ -465,7 +455,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
 }
 
 /// A breadth-first search, which finds the shortest counterexample.
-fn nearest(topic: Topic, script: &'static str) -> Size {
+pub(super) fn nearest(topic: Topic, script: &'static str) -> Size {
     Size {
         search: Search::Nearest(1_000_000),
         unique: None,

@@ -26,6 +26,7 @@ mod key_deletion;
 mod layout;
 mod lifecycle_pause;
 mod local;
+mod marked_blocks;
 mod markers;
 mod progress;
 mod q1_search;
@@ -118,6 +119,8 @@ pub fn all() -> Vec<Claim> {
         decisions::caches(),
         decisions::page_settling(),
         decisions::handover(),
+        marked_blocks::deletion(),
+        marked_blocks::retention(),
         decisions::cleanup(),
         decisions::healing(),
         decisions::lost_rows(),

@@ -23,13 +23,13 @@ mod key;
 mod lifecycle;
 mod lost_rows;
 mod lost_values;
+mod marked_block;
 mod markers;
 mod modes;
 mod page_settling;
 mod pages;
 mod parts;
 mod resumed;
-mod shared_block;
 mod tenures;
 mod unreferenced;
 mod unused_parts;
@@ -171,8 +171,8 @@ topics! {
     Backup: backup::Repository,
     /// A former owner's decision about a row or a block.
     Handover: handover::Owners,
-    /// A former owner's block whose only reference is that of a dead version.
-    SharedBlock: shared_block::Cluster,
+    /// The deletion of a block that has no reference on one node.
+    MarkedBlock: marked_block::Cluster,
     /// The collection of a part that a completed upload does not use.
     UnusedParts: unused_parts::Rows,
     /// A block file whose reference a forced layout has lost.
