@@ -127,6 +127,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         relayed_links: choices.any(),
         shares: choices.any(),
         former_owners: choices.any(),
+        retained: choices.any(),
         joining: choices.any(),
     }
 }

@@ -75,6 +75,7 @@ pub use api::operations::cluster_secret::{
 pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};
 pub use api::operations::import_block::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+pub use api::operations::retained::FreedBlocks;
 pub use api::operations::secrets::NewSecret;
 pub use api::server::{AdminServer, serve};
 pub use client::{Client, ClientError};

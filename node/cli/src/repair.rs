@@ -1,5 +1,6 @@
 //! `trellis repair`.
 
+mod free_retained;
 mod import_blocks;
 mod lost;
 
@@ -26,6 +27,7 @@ pub(super) enum Repair {
     Scrub(Scrub),
     Lost(lost::LostList),
     Reconcile(Reconcile),
+    FreeRetained(free_retained::FreeRetained),
     Discard(Discard),
     ImportBlocks(import_blocks::ImportBlocks),
     ReplaceFolder(ReplaceFolder),
@@ -186,6 +188,7 @@ impl Repair {
         let (options, action, worker) = match self {
             Repair::ReplaceFolder(replace) => return replace.run(),
             Repair::Discard(discard) => return discard.run(),
+            Repair::FreeRetained(free) => return free.run(),
             Repair::ImportBlocks(import) => return import.run(),
             Repair::Lost(lost) => return lost.run(),
             Repair::Reconcile(reconcile) => return reconcile.run(),

@@ -36,6 +36,7 @@ mod notifications;
 mod outages;
 mod partitions;
 mod request_costs;
+mod retained_blocks;
 mod revocation;
 mod routers;
 mod servers;

@@ -148,6 +148,7 @@ pub(crate) async fn route(
             Ok(to_json(&()))
         }
         (Method::POST, ["v1", "repair", "discard"]) => discard::discard(context, actor, body).await,
+        (Method::POST, ["v1", "repair", "free-retained"]) => Ok(to_json(&operations::retained::free(context).await?)),
         (Method::POST, ["v1", "repair", "import-block"]) => import_block::import(context, actor, body).await,
         (Method::POST, ["v1", "repair", "reconcile"]) => reconcile(context),
         (Method::POST, ["v1", "repair", "scrub"]) => {

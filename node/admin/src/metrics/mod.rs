@@ -171,6 +171,8 @@ impl Metrics {
         certificates::register(&mut gauges, &snapshot.certificates);
         let help = "Corrupt rows on this node that have not been repaired";
         gauges.gauge("corrupt_rows", help, snapshot.corrupt_rows);
+        let help = "Blocks that this node retains after a forced layout";
+        gauges.gauge("retained_bytes", help, snapshot.retained_bytes);
         let [expired, runs] = snapshot.lifecycle;
         gauges.counter(
             "lifecycle_ended",
@@ -220,6 +222,7 @@ struct Snapshot {
     lifecycle: [u64; 2],
     certificates: certificates::CertificateFigures,
     corrupt_rows: u64,
+    retained_bytes: u64,
 }
 
 impl Snapshot {
@@ -265,6 +268,7 @@ impl Snapshot {
             lifecycle: [&lifecycle.expirations, &lifecycle.rounds].map(|count| count.load(Ordering::Relaxed)),
             certificates: certificates::collect_figures(context),
             corrupt_rows: context.coordinator().replica.repairs().corrupt.get().count,
+            retained_bytes: cluster::retained_bytes(&context.coordinator().replica).unwrap_or(0),
         }
     }
 }

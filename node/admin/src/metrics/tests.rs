@@ -56,6 +56,7 @@ fn exported_metrics() -> BTreeSet<String> {
                 expiries: choices.any(),
             },
             corrupt_rows: choices.any(),
+            retained_bytes: choices.any(),
         };
         let text = metrics.encode(&snapshot);
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));

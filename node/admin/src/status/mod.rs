@@ -97,8 +97,21 @@ pub struct Status {
     pub shares: Option<SharesStatus>,
     /// The removed nodes that are connected, and whether they still have data.
     pub former_owners: Vec<FormerOwner>,
+    /// The nodes that retain blocks after a forced layout: this one, and those of the layout that respond.
+    #[serde(default)]
+    pub retained: Vec<RetainedBlocks>,
     /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
     pub joining: Vec<String>,
+}
+
+/// The blocks that a node keeps because they may be the last copies of objects that a forced layout has lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RetainedBlocks {
+    /// The node ID.
+    pub id: String,
+    /// The size of the blocks.
+    pub bytes: u64,
 }
 
 /// The disks of a node.

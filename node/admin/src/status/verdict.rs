@@ -127,6 +127,7 @@ impl Assessment {
 pub(super) fn diagnose(status: &Status, mut facts: Facts) -> Vec<Diagnosis> {
     let mut diagnoses = nodes::diagnose(status, &facts);
     diagnoses.extend(disks::faults(status));
+    diagnoses.extend(disks::retained(status));
     diagnoses.append(&mut facts.problems);
     if let Some(witness) = &facts.witness {
         disks::adapt_to_witness(&mut diagnoses, witness);

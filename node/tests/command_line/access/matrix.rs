@@ -239,6 +239,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/layout/hold",
         "POST /v1/repair/compare",
         "POST /v1/repair/discard",
+        "POST /v1/repair/free-retained",
         "POST /v1/repair/reconcile",
         "POST /v1/repair/scrub",
         "DELETE /v1/webhooks/{webhook}/buckets/{bucket}/events",

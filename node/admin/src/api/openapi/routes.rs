@@ -31,6 +31,7 @@ use crate::api::operations::cluster_secret::{
     ClusterSecretReport, ExportedSecret, PreviewRotation, RotateSecret, RotationPreview,
 };
 use crate::api::operations::import_block::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+use crate::api::operations::retained::FreedBlocks;
 use crate::api::operations::traffic::Traffic;
 use crate::layout::adopt::{Adopt, AdoptionReport};
 use crate::layout::join::JoinProgress;
@@ -373,6 +374,10 @@ fn cluster() -> Vec<Route> {
         delete::<()>("/v1/notifications/{destination}", "Remove a destination"),
         post::<()>("/v1/repair/compare", "Start anti-entropy repair on this node"),
         post::<()>("/v1/repair/discard", "Discard a version whose metadata is lost").body::<DiscardVersion>(),
+        post::<FreedBlocks>(
+            "/v1/repair/free-retained",
+            "Delete the blocks that this node has retained since a forced layout; data may be lost",
+        ),
         post::<ImportOutcome>(IMPORT_BLOCK_PATH, "Rebuild a lost block; only on the admin socket")
             .body::<BlockImport>(),
         post::<()>(

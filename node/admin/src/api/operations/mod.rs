@@ -7,6 +7,7 @@ pub(crate) mod cluster_secret;
 pub(crate) mod forget;
 pub(crate) mod healing;
 pub(crate) mod import_block;
+pub(crate) mod retained;
 pub(crate) mod secrets;
 pub(crate) mod traffic;
 pub(crate) mod webhooks;

@@ -36,7 +36,7 @@ use crate::status::verdict::next_step::Diagnosis;
 use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
 use crate::status::verdict::protection::{self, Protection};
 use crate::status::verdict::{Assessment, Facts, disks};
-use crate::status::{LayoutStatus, NodeDisks, NodeStatus, Status, StorageStatus, storage};
+use crate::status::{LayoutStatus, NodeDisks, NodeStatus, RetainedBlocks, Status, StorageStatus, storage};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;
@@ -291,6 +291,7 @@ pub(super) fn surveyed_status(
         health: health_status(Health::Well(String::new())),
         layout: layout_status(&snapshot.peer.knowledge),
         odd: None,
+        retained: retained_blocks(coordinator, redundancy, &nodes),
         nodes,
         copies,
         storage: storage::UNMEASURED,
@@ -314,6 +315,19 @@ pub(super) fn surveyed_status(
         former_owners: Vec::new(),
         joining: Vec::new(),
     }
+}
+
+fn retained_blocks(coordinator: &Coordinator, redundancy: &Redundancy, nodes: &[NodeStatus]) -> Vec<RetainedBlocks> {
+    let retained_on = |node: &NodeStatus| {
+        let bytes = match node_id(node)? {
+            // The survey omits this node if it has been removed from the layout.
+            id if id == coordinator.me() => cluster::retained_bytes(&coordinator.replica)?,
+            id => redundancy.conditions.get(&id)?.condition()?.retained_bytes?,
+        };
+        let id = node.id.clone();
+        Some(RetainedBlocks { id, bytes })
+    };
+    nodes.iter().filter_map(retained_on).collect()
 }
 
 /// The facts that follow from a survey.

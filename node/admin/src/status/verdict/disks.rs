@@ -7,7 +7,7 @@ use trellis_storage::{DirectoryState, WriteAdmission};
 use super::next_step::{Diagnosis, NextStep};
 use super::problem::{Problem, ProblemCode};
 use super::{label, short_id};
-use crate::status::{NodeRole, NodeStatus, Status};
+use crate::status::{NodeRole, NodeStatus, RetainedBlocks, Status};
 
 /// A disk can count as filling once less than this share of it is free.
 const FILLING_FREE_PERCENT: u64 = 10;
@@ -42,6 +42,18 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
     });
     let problems = condition.disks.iter().filter_map(filling).chain(excess);
     problems.map(|problem| problem.on(&node.id)).collect()
+}
+
+/// The warnings about blocks whose space is reclaimed only at an operator's request.
+pub(super) fn retained(status: &Status) -> impl Iterator<Item = Diagnosis> {
+    status.retained.iter().map(|RetainedBlocks { id, bytes }| {
+        let summary = format!(
+            "{} retains {} of blocks, because a forced layout may have lost their objects",
+            label(status, id),
+            format_bytes(*bytes)
+        );
+        Diagnosis::new(ProblemCode::BlocksRetained, summary, NextStep::FreeRetained).on(id)
+    })
 }
 
 /// Corrects the problems with the space of a witness. Its capacity does not affect placement, and more nodes would not

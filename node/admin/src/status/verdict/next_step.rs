@@ -39,6 +39,8 @@ pub enum NextStep {
     ReviewLosses,
     /// The node is full, and stalls a migration.
     AddDisk,
+    /// The node retains blocks after a forced layout.
+    FreeRetained,
 }
 
 impl NextStep {
@@ -64,6 +66,10 @@ impl NextStep {
             }
             NextStep::MountDisk => "mount the disk; if it has failed permanently, replace it (docs/operate/disks.md)",
             NextStep::AddDisk => "add a disk to that node (docs/operate/disks.md)",
+            NextStep::FreeRetained => {
+                "restore or give up the objects that `trellis repair lost` lists, and then run `trellis repair free-retained \
+                 --yes-lose-data` on that node"
+            }
             NextStep::AwaitRepair => {
                 "keep all nodes running during the automatic repair; if it makes no progress, run `trellis worker list` \
                  on that node"

@@ -142,6 +142,8 @@ codes! {
     DiskFilling = "disk-filling", Warning, Warning, Cluster;
     /// A node stores more than the capacity that it offers.
     CapacityExceeded = "capacity-exceeded", Warning, Warning, Cluster;
+    /// A node keeps blocks that may be the last copies of objects that a forced layout has lost.
+    BlocksRetained = "blocks-retained", Warning, Warning, Cluster;
     /// No run of a recorded backup has completed within 24 hours of the first one.
     BackupFailing = "backup-failing", Warning, Warning, Cluster;
     /// The last complete run of a recorded backup is older than its maximum age, by default 60 hours.

@@ -252,6 +252,21 @@ fn disk_is_filling_unless_other_files_fill_it_and_the_data_can_still_double() {
 }
 
 #[test]
+fn retained_blocks_are_a_warning_that_names_their_size_and_the_command() {
+    let mut status = healthy();
+    let id = status.nodes[1].id.clone();
+    status.retained = serde_json::from_value(json!([{"id": id, "bytes": 3_000_000}])).unwrap();
+    let assessment = Assessment::evaluate(&status, Facts::default());
+    assert_eq!(assessment.state, Verdict::Degraded);
+    let [problem] = &assessment.problems[..] else {
+        panic!("{assessment:?}");
+    };
+    assert_eq!((problem.code.name(), &problem.node), ("blocks-retained", &Some(id)));
+    assert!(problem.summary.contains("retains 3MB"), "{problem:?}");
+    assert!(problem.action.contains("trellis repair free-retained --yes-lose-data"));
+}
+
+#[test]
 fn backup_is_a_problem_although_failing_runs_keep_starting() {
     let code_with_limit = |complete_as_of_ms, hours: u64, max_age_s| {
         let now_ms = hours * 3_600_000;

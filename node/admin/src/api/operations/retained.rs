@@ -1,0 +1,25 @@
+//! `trellis repair free-retained`: an operator gives up the blocks that this node has retained since a forced layout.
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
+
+/// The retained blocks that a node has passed to garbage collection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct FreedBlocks {
+    /// Their size. A block that an object still needs is not deleted.
+    pub bytes: u64,
+}
+
+/// Ends the retention in all partitions of this node.
+pub(crate) async fn free(context: &AdminContext) -> Result<FreedBlocks, AdminError> {
+    let freed = trellis_cluster::free_retained(context.coordinator()).await;
+    let bytes = freed.map_err(|error| {
+        let message = format!("cannot free all retained blocks ({error}); check `trellis status`, and retry");
+        admin_error(StatusCode::SERVICE_UNAVAILABLE, message)
+    })?;
+    Ok(FreedBlocks { bytes })
+}

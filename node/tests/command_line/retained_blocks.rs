@@ -1,0 +1,79 @@
+//! The status of retained blocks, and `trellis repair free-retained`.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
+use std::thread;
+
+use serde_json::Value;
+
+use super::access::client::{Caller, Endpoint};
+use super::support::{arguments, fails, json, ok, start_dev, status, text};
+
+const FREE: &str = "repair free-retained --yes-lose-data";
+
+#[test]
+fn retained_blocks_are_reported_until_an_operator_frees_them() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dev = start_dev(home.path(), &["--nodes", "4", "--partitions", "4"]);
+    let dirs = [1, 2, 3, 4].map(|node| home.path().join(format!("node-{node}")));
+    let run = |node: usize, command: &str| ok(&arguments(&dirs[node], command));
+    let ids = [0, 1, 2, 3].map(|node| run(node, "node id")[..12].to_owned());
+    let owner = Caller::of_key(&json(&arguments(&dirs[0], "key create owner --json")));
+    let endpoints = fs::read_to_string(home.path().join("endpoints.txt")).unwrap();
+    let s3 = Endpoint::new(endpoints.split_whitespace().next().unwrap());
+    run(0, "bucket create photos --owner owner");
+    for number in 0..24 {
+        let content = format!("{number:04}").repeat(20_000);
+        assert_eq!(s3.send(&owner, &format!("PUT /photos/{number}"), &content).status, 200);
+    }
+    run(0, "wait");
+    assert!(run(1, FREE).contains("has no retained blocks"));
+
+    // The force removes the second node from a partition of which it is the only survivor.
+    run(0, &format!("layout remove {}", ids[1]));
+    run(0, "layout config --replication-factor 1");
+    let force = "layout force --epoch 1 --allow-recently-seen --version 2 --yes-lose-data";
+    run(0, &format!("{force} --lost {} --lost {}", ids[2], ids[3]));
+    let report = || serde_json::from_str::<Value>(&status(&["--json", "--data", text(&dirs[1])])).unwrap();
+    let warns = || {
+        let problems = report()["overall"]["problems"].take();
+        (problems.as_array().unwrap().iter()).any(|problem| problem["code"] == "blocks-retained")
+    };
+    dev.wait_until("the former owner reports its blocks", warns);
+    assert!(report()["retained"][0]["bytes"].as_u64().unwrap() >= 80_000);
+    assert!(status(&["--data", text(&dirs[1])]).contains(&format!("trellis {FREE}")));
+
+    let unconfirmed = fails(1, &arguments(&dirs[1], "repair free-retained"));
+    assert!(unconfirmed.contains("--yes-lose-data") && warns(), "{unconfirmed}");
+    let freed = json(&arguments(&dirs[1], &format!("{FREE} --json")));
+    assert!(freed["bytes"].as_u64().unwrap() >= 80_000, "{freed}");
+    assert!(!warns());
+    assert!(run(1, FREE).contains("has no retained blocks"));
+}
+
+#[test]
+fn freeing_names_the_cause_if_the_node_is_stopped_or_too_old() {
+    let home = tempfile::tempdir().unwrap();
+    let stopped = fails(1, &arguments(home.path(), FREE));
+    assert!(stopped.contains("running"), "{stopped}");
+
+    let listener = UnixListener::bind(home.path().join("admin.sock")).unwrap();
+    let older_node = thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().is_empty()));
+        let body = r#"{"message": "there is no POST /v1/repair/free-retained"}"#;
+        let length = body.len();
+        write!(
+            stream,
+            "HTTP/1.1 404 Not Found\r\ncontent-length: {length}\r\n\r\n{body}"
+        )
+        .unwrap();
+        // The client closes the connection once it has the response.
+        lines.map_while(Result::ok).for_each(drop);
+    });
+    let too_old = fails(1, &arguments(home.path(), FREE));
+    assert!(too_old.contains("0.5.0") && too_old.contains("upgrade"), "{too_old}");
+    older_node.join().unwrap();
+}
