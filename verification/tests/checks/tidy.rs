@@ -10,11 +10,15 @@ const LONG_FILES: [(&str, &str); 1] = [("spec/src/flaw.rs", "it is one enum, wit
 
 /// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
 /// (`node/env/src/choices.rs`), so they cannot detect that such a field is lost.
-const SKIPPED_FIELD_FILES: [(&str, &str); 6] = [
+const SKIPPED_FIELD_FILES: [(&str, &str); 7] = [
     ("node/admin/src/error.rs", "the status is in the HTTP response"),
     (
         "node/admin/src/layout/staged.rs",
         "the field is omitted only if it is empty, and the round-trip test generates it",
+    ),
+    (
+        "node/cluster/src/health/condition.rs",
+        "the field is omitted only if it is null, so that the messages of 0.5.0 keep their encoding",
     ),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
     (
