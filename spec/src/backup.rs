@@ -1,4 +1,4 @@
-//! Which files of a backup repository a prune may delete while backups run.
+//! Which snapshots and files of a backup repository a prune may delete while backups run.
 //!
 //! The destination has no locks and no conditional writes, and a backup need not be allowed to delete. A *run* is one
 //! backup. It writes data files under its own ID, and *records*, which list the data files that they use.
@@ -7,8 +7,8 @@
 //! |---|---|
 //! | 1. Reads its *bases*, the records whose files it reuses. | 1. Lists the data files. |
 //! | 2. Writes a start record that lists those files. | 2. Cancels [superseded](Records::superseded) runs. |
-//! | 3. Lists the records, and [confirms](Records::confirms) its bases. | 3. Deletes old snapshots and [obsolete](Records::obsolete) records. |
-//! | 4. Writes data files and checkpoints. | 4. Lists the records, and reads all [roots](Records::roots), or stops. |
+//! | 3. Lists the records, and [confirms](Records::confirms) its bases. | 3. Deletes the snapshots that no rule [retains](retained), and [obsolete](Records::obsolete) records. |
+//! | 4. Writes data files and checkpoints. | 4. Lists the records, and reads all [roots](Records::roots). |
 //! | 5. Writes its snapshot. | 5. Deletes the listed files that are [garbage](Records::is_garbage). |
 //!
 //! Each side writes before it lists, so either the run finds its base deleted, or the prune finds the start record. A
@@ -115,8 +115,47 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
         self.select(|run, kind| self.is_valid(run, kind) && !is_ignored(kind))
     }
 
+    /// Whether an unreadable root of the run `root` counts as using the files of the run `writer`. A run uses only its own
+    /// files and those of its bases, which have lower IDs.
+    pub fn may_use(root: Id, writer: Id) -> bool {
+        writer <= root && !R::has_flaw(Flaw::UnreadableBackupIgnored)
+    }
+
     /// Whether a data file of the run `writer` can be deleted. The file must have been listed before the records.
     pub fn is_garbage(&self, writer: Id, is_used_by_root: bool) -> bool {
         !is_used_by_root && (!self.is_unfinished(writer) || R::has_flaw(Flaw::NewBackupFilesPruned))
     }
+}
+
+/// A snapshot, as a retention rule sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Dated<Id, Period> {
+    /// The ID of its run.
+    pub id: Id,
+    /// The day or the month in which its run started.
+    pub period: Period,
+    /// Whether its run could read everything.
+    pub is_complete: bool,
+}
+
+/// The snapshots that a rule for `count` periods keeps. `snapshots` are in the order of their runs.
+///
+/// The rule keeps the last snapshot of each of the last periods that have one and, while there are fewer than `count`, also
+/// the oldest snapshot. It selects among all snapshots and again among the complete ones, so that an incomplete one
+/// displaces none of those.
+pub fn retained<R: Rules, Id: Copy + Ord, Period: Ord>(snapshots: &[Dated<Id, Period>], count: usize) -> BTreeSet<Id> {
+    let mut kept = BTreeSet::new();
+    for admits_incomplete in [true, R::has_flaw(Flaw::IncompleteBackupDisplaces)] {
+        let is_candidate = |snapshot: &&Dated<Id, Period>| snapshot.is_complete || admits_incomplete;
+        let mut periods = BTreeSet::new();
+        for snapshot in snapshots.iter().rev().filter(is_candidate) {
+            if periods.len() < count && periods.insert(&snapshot.period) {
+                kept.insert(snapshot.id);
+            }
+        }
+        if periods.len() < count && !R::has_flaw(Flaw::OldestBackupPruned) {
+            kept.extend(snapshots.iter().find(is_candidate).map(|oldest| oldest.id));
+        }
+    }
+    kept
 }

@@ -842,6 +842,12 @@ flaws! {
     NewBackupFilesPruned,
     /// A prune discards the progress of a backup only if that backup has recorded its own end.
     RunningBackupAbandoned,
+    /// A prune keeps every file that an unreadable record may use.
+    UnreadableBackupIgnored,
+    /// A retention rule keeps the oldest snapshot until it has its number of periods.
+    OldestBackupPruned,
+    /// A retention rule also selects among only the complete snapshots.
+    IncompleteBackupDisplaces,
     /// A condition that fails behind a closed gate is not reported, because the bucket may have been deleted.
     ClosedGateConditionTrusted,
     /// An owner confirms its share only for references that it stores.

@@ -449,7 +449,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
         Topic::HealingGuards => "placement",
         Topic::Resumed | Topic::Adoptions => "a snapshot includes memory",
         Topic::LostRows => "corrupt replicas",
-        Topic::Backup => "one repository",
+        Topic::Backup | Topic::Retention => "one repository",
     };
     Size::new(WorldConfig::Decision(topic), script, description, states)
 }

@@ -11,6 +11,7 @@
 //! | `F` | A backup that writes a checkpoint, and then fails and records its end. |
 //! | `N` | A backup whose snapshot uses only its new file. |
 //! | `P` | A prune that keeps only the newest snapshot. |
+//! | `U` | Such a prune that cannot read the oldest root. |
 
 use std::collections::BTreeMap;
 
@@ -99,7 +100,7 @@ impl Repository {
         Some(match request {
             Request::Begin => {
                 self.actors[actor] = match letter {
-                    'P' => self.plan_prune(),
+                    'P' | 'U' => self.plan_prune(),
                     _ => self.plan_backup(letter, actor)?,
                 };
                 "list and read the records"
@@ -138,8 +139,12 @@ impl Repository {
             }
             // Records are immutable, and a prune stops if a root has vanished, so the reads need no separate steps.
             Request::ListRoots(mut files) => {
-                let used = records.roots().iter().fold(0, |used, root| used | self.records[root]);
-                files.retain(|run| records.is_garbage(*run, used & run.1 != 0));
+                let mut roots = records.roots();
+                let unreadable = (letter == 'U' && !roots.is_empty()).then(|| roots.remove(0).0);
+                let used = roots.iter().fold(0, |used, root| used | self.records[root]);
+                let may_be_used =
+                    |run| unreadable.is_some_and(|root| Records::<RunId, MutantRules>::may_use(root, run));
+                files.retain(|run| records.is_garbage(*run, used & run.1 != 0 || may_be_used(*run)));
                 self.actors[actor].extend(files.into_iter().map(Request::DeleteFile));
                 "list and read the roots"
             }
@@ -165,7 +170,7 @@ impl System for Repository {
     }
 
     fn role(letter: char) -> (&'static str, usize) {
-        (if letter == 'P' { "prune" } else { "backup" }, 1)
+        (if matches!(letter, 'P' | 'U') { "prune" } else { "backup" }, 1)
     }
 
     fn step(&mut self, letter: char, Action { actor, .. }: Action, findings: &mut Findings) -> Option<&'static str> {

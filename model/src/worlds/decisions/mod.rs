@@ -30,6 +30,7 @@ mod page_settling;
 mod pages;
 mod parts;
 mod resumed;
+mod retention;
 mod tenures;
 mod unreferenced;
 mod unused_parts;
@@ -169,6 +170,8 @@ topics! {
     LostValues: lost_values::Sources,
     /// Backups and prunes of one repository.
     Backup: backup::Repository,
+    /// The snapshots that the prunes of a backup keep.
+    Retention: retention::History,
     /// A former owner's decision about a row or a block.
     Handover: handover::Owners,
     /// The deletion of a block that has no reference on one node.
