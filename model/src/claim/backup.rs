@@ -8,7 +8,7 @@ use super::decisions::{mutant, size};
 use crate::worlds::decisions::Topic;
 
 pub(super) fn claim() -> Claim {
-    let retention = size(Topic::Retention, "TBP", 1);
+    let retention = size(Topic::Retention, "TBP", 8_871);
     let retention_mutant = |flaw| mutant(flaw, Topic::Retention, "TBP");
     let size = |script, states| size(Topic::Backup, script, states);
     let mutant = |flaw, script| mutant(flaw, Topic::Backup, script);
@@ -24,7 +24,7 @@ pub(super) fn claim() -> Claim {
             size("CBP", 4_607),
             size("FBP", 2_559),
             size("NBPP", 140_051),
-            size("FBU", 1),
+            size("FBU", 2_501),
             retention,
         ],
         mutants: vec![
