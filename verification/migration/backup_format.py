@@ -57,6 +57,17 @@ def assert_listing_matches(cluster: Cluster, state: Any) -> None:
     assert header.split()[:2] == ["MODIFIED", "SIZE"] and len(rows) == 1, rows
     assert rows[0].endswith(f"9.0 MiB  {listed[0]['snapshot']}  history/two packs"), rows
     cluster.run(f"backup ls ./disk history/absent {KEY_FILE}", status=1)
+    found = json.loads(cluster.run(f"backup ls ./disk --name PACK --json {KEY_FILE}"))
+    assert [entry["key"] for entry in found] == ["two packs"], found
+    cluster.run(f"backup ls ./disk objects --name packs --all {KEY_FILE}", status=1)
+
+
+def assert_bodies_are_shared(workspace: Workspace, original: Any) -> None:
+    """The copy of an entry without a hash has its extents, and every new entry has a hash."""
+    repository = Repository(workspace.path / "disk", workspace.path / "backup.key")
+    entries = {entry.get("key"): entry for _, entry in repository.entries(repository.newest_snapshot())}
+    assert "sha256" not in original and entries["copy"]["body"] == original["body"], entries["copy"]
+    assert all("sha256" in entries[key] for key in ("copy", "two packs")), entries
 
 
 def add_operator(cluster: Cluster, name: str, *actions: str) -> None:
@@ -80,17 +91,22 @@ def run(workspace: Workspace) -> None:
     assert visible_state(owner) == expected
 
     contents.upload_parts(owner.s3, "history", "two packs", [9 * contents.MIB, 1000])
+    repository = Repository(workspace.path / "disk", workspace.path / "backup.key")
+    stored = (entry for bucket, entry in repository.entries(repository.newest_snapshot()) if bucket == "objects")
+    original = next(entry for entry in stored if entry.get("size") and "parts" not in entry)
+    owner.s3.put_object(Bucket="history", Key="copy", Body=b"".join(repository.body(original)))
     owner.add_profile(workspace, "cluster")
     for command in ("create cluster ./disk", "prune ./disk", "prune ./disk --keep-daily 1", "check ./disk --read-data 100"):
         cluster.run(f"backup {command} {KEY_FILE}")
     state = visible_state(owner)
     assert_reader_finds(workspace, state)
+    assert_bodies_are_shared(workspace, original)
     assert_listing_matches(cluster, state)
 
     # Only a prune needs the permission to delete.
     add_operator(cluster, "append", "s3:GetObject", "s3:PutObject", "s3:ListBucket")
     cluster.run(f"backup init restore/vault {KEY_FILE}")
-    assert "Nothing can be restored" in cluster.run(f"backup check restore/vault {KEY_FILE}")
+    assert "nothing can be restored" in cluster.run(f"backup check restore/vault {KEY_FILE}", status=1)
     for _ in range(2):
         cluster.run(f"backup create cluster/locked append/vault {KEY_FILE}")
     cluster.run(f"backup prune append/vault --keep-daily 1 {KEY_FILE}", status=1)

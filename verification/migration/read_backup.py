@@ -6,6 +6,7 @@
     read_backup.py DIRECTORY KEY_FILE BUCKET KEY    writes the content of an object to standard output
 """
 
+import hashlib
 import hmac
 import json
 import sys
@@ -59,10 +60,15 @@ class Repository:
                 yield from ((bucket, entry) for entry in self.documents(file_name("catalogue", segment["file"])))
 
     def body(self, entry: Any) -> Iterator[bytes]:
+        digest = hashlib.sha256()
         for pack, offset, length in entry.get("body", []):
             for start in range(offset - offset % CHUNK, offset + length, CHUNK):
                 chunk = self.chunk(file_name("packs", pack), start // CHUNK)
-                yield chunk[max(offset - start, 0) : offset + length - start]
+                content = chunk[max(offset - start, 0) : offset + length - start]
+                digest.update(content)
+                yield content
+        if entry.get("sha256", digest.hexdigest()) != digest.hexdigest():
+            raise ValueError(f"the content of {entry['key']!r} does not match its hash")
 
 
 def main(directory: str, key_file: str, *wanted: str) -> None:

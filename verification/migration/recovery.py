@@ -3,12 +3,13 @@
 import json
 import os
 import shutil
+import subprocess
 from typing import Any
 
 from clients import http, status_of
 from drill import created_key
 from harness import kill
-from processes import Workspace
+from processes import TIMEOUT_S, Workspace
 from trellis import INCOMPLETE, Cluster
 
 NOBODY = 65534
@@ -63,6 +64,24 @@ def check_failures_are_recorded(cluster: Cluster) -> None:
     assert backup_problems(cluster) == []
 
 
+def check_terminal_confirms_a_restore_without_keys(workspace: Workspace) -> None:
+    empty = Cluster(workspace, "empty")
+    command = ["trellis", "backup", "restore", "./disk", "--key-file=backup.key"]
+    environment = workspace.variables | empty.variables
+    keyboard, terminal = os.openpty()
+    for reply, buckets in [(b"\n", []), (b"y\n", ["photos"])]:
+        os.write(keyboard, reply)
+        result = subprocess.run(
+            command, cwd=workspace.path, env=environment, stdin=terminal, capture_output=True, timeout=TIMEOUT_S, check=False
+        )
+        assert b"Continue without them" in result.stderr, result
+        assert [bucket["name"] for bucket in empty.json("bucket list")] == buckets, result
+        assert "cluster" not in [key["id"] for key in empty.json("key list")]
+    os.close(keyboard)
+    os.close(terminal)
+    empty.destroy()
+
+
 def check_grants_follow_their_grantees(old: Cluster, role_id: str) -> None:
     new = Cluster(old.workspace, "new")
     new.account.add_profile(old.workspace, "new")
@@ -113,6 +132,7 @@ def run(workspace: Workspace) -> None:
         account.insert_item("photos", "inbox", sort_key, content)
     backup(cluster, "init ./disk")
     check_failures_are_recorded(cluster)
+    check_terminal_confirms_a_restore_without_keys(workspace)
     check_grants_follow_their_grantees(cluster, role_id)
 
     s3.put_object_acl(Bucket="photos", Key="picture", ACL="private")

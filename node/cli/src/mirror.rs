@@ -234,6 +234,7 @@ async fn show_progress(progress: &dyn Fn() -> trellis_mirror::Progress) -> Infal
             Phase::Listing => "versions listed",
             Phase::Objects => "versions",
             Phase::Items => "K2V items",
+            Phase::Check => "files checked",
         };
         let place = if progress.bucket.is_empty() { "" } else { " in " };
         display.show(&Step {

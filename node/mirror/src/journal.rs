@@ -16,9 +16,13 @@ use crate::bucket::Version;
 use crate::loss::Loss;
 use crate::session::Session;
 
+const SNAPSHOT_PREFIX: &str = "snapshot-";
+
 /// A step of a restore. It is recorded before the step is taken.
 #[derive(Clone, Copy)]
 pub enum Mark<'a> {
+    /// The snapshot with this ID is being restored. Such marks have a separate journal, which all snapshots share.
+    Snapshot(&'a str),
     /// The keys and buckets of the configuration are being created.
     Configuration,
     /// The restore has created this bucket.
@@ -71,6 +75,7 @@ impl Journal {
 
     fn name(&self, mark: Mark<'_>) -> String {
         match mark {
+            Mark::Snapshot(id) => format!("{SNAPSHOT_PREFIX}{id}"),
             Mark::Configuration => "configuration".to_owned(),
             Mark::Created(bucket) => format!("created-{}", digest(bucket)),
             Mark::Suspension(bucket) => format!("suspension-{}", digest(bucket)),
@@ -99,6 +104,13 @@ impl Journal {
         self.marks.lock().contains(&self.name(mark))
     }
 
+    /// The IDs in the marks of snapshots, in order.
+    pub(crate) fn snapshots(&self) -> Vec<String> {
+        let marks = self.marks.lock();
+        let ids = marks.iter().filter_map(|name| name.strip_prefix(SNAPSHOT_PREFIX));
+        ids.map(str::to_owned).collect()
+    }
+
     pub fn insert(&self, mark: Mark<'_>) {
         if let Mark::Created(bucket) = mark {
             // These describe a bucket that has been deleted since.
@@ -118,8 +130,8 @@ impl Journal {
                 .and_then(|()| fs::File::open(directory)?.sync_all());
             if let Err(error) = result {
                 self.session.note(&format!(
-                    "Cannot write to {}: {error}. After an interruption, the restore may need --settings and --overwrite. \
-                     Set XDG_STATE_HOME to a writable directory.",
+                    "Cannot write to {}: {error}. After an interruption, the restore may need --at, --settings and \
+                     --overwrite. Set XDG_STATE_HOME to a writable directory.",
                     directory.display()
                 ));
             }

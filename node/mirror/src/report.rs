@@ -147,4 +147,6 @@ pub enum Phase {
     Listing,
     Objects,
     Items,
+    /// The check that precedes a backup.
+    Check,
 }

@@ -157,7 +157,7 @@ impl Read for FileRange {
     }
 }
 
-fn file_error(error: io::Error) -> Error {
+pub(crate) fn file_error(error: io::Error) -> Error {
     Error::Other(format!(
         "cannot sort the listing in {}: {error}; set TMPDIR to a writable directory with free space",
         std::env::temp_dir().display()

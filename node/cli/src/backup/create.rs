@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use trellis_env::Env;
+use serde::Serialize;
+use trellis_env::{Env, units};
 use trellis_mirror::Location;
-use trellis_mirror::backup::{Configuration, Source};
+use trellis_mirror::backup::{CheckReport, Configuration, Source};
 
 use super::repository::RepositoryArgs;
 use super::{Outcome, RecordArgs, configuration, local};
@@ -18,6 +19,9 @@ use crate::terminal::output::{bytes, print};
 /// A snapshot has all versions with their attributes, K2V items and bucket settings. If the command runs on a node of the
 /// source, a snapshot of all buckets also has the access keys, policies and permissions. Only changes are copied, and an
 /// interrupted run continues at the next start.
+///
+/// With --record, the run first reads a thirtieth of the repository, and copies damaged objects again. Damage does not change
+/// the exit code.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -39,10 +43,22 @@ pub(crate) struct Create {
     /// Omit the contents of this bucket. Can be repeated.
     #[arg(long, value_name = "BUCKET")]
     exclude: Vec<String>,
+    /// Read at most this much data to check the repository, such as 2GiB. The default is 256MiB for a bucket, and no limit
+    /// for a directory.
+    #[arg(long, value_name = "SIZE", requires = "record", value_parser = units::parse_size)]
+    check_limit: Option<u64>,
     #[command(flatten)]
     record: RecordArgs,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+/// The result of the check that precedes a recorded run.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum CheckOutcome {
+    Report(CheckReport),
+    Error { error: String },
 }
 
 impl Create {
@@ -80,12 +96,33 @@ impl Create {
                 "cannot export the access keys, policies and permissions: {error}"
             ));
         }
-        let snapshot = self
+        let work = async {
+            let sample = match source.recording {
+                Some(_) => Some(backup.check_sample(self.check_limit).await),
+                None => None,
+            };
+            (sample, backup.create(&source).await)
+        };
+        let (sample, snapshot) = self
             .transfer
-            .supervise(backup.create(&source), &|| backup.progress(), &|| backup.interrupt())
+            .supervise(work, &|| backup.progress(), &|| backup.interrupt())
             .await?;
+        // A snapshot uses no file that the check has reported, but an incomplete one may lack the damaged objects.
+        let is_complete = snapshot.as_ref().is_some_and(|snapshot| snapshot.failures == 0);
+        let check = sample.and_then(|sample| match sample {
+            Ok(mut report) => {
+                report.newest_is_whole |= is_complete;
+                Some(CheckOutcome::Report(report))
+            }
+            // The check has ended for the same reason as the run, such as an interruption.
+            Err(_) if snapshot.is_none() => None,
+            Err(error) => Some(CheckOutcome::Error {
+                error: error.to_string(),
+            }),
+        });
         Ok(Outcome {
             snapshot,
+            check,
             report: backup.report(),
         })
     }
@@ -101,5 +138,29 @@ fn format_outcome(outcome: &Outcome) -> String {
         ),
         None => "No snapshot was created.".to_owned(),
     };
-    format!("{heading}\n{}", format_report(&outcome.report, "backup"))
+    let mut lines = outcome.check.as_ref().map(format_check).unwrap_or_default();
+    lines.extend([heading, format_report(&outcome.report, "backup")]);
+    lines.join("\n")
+}
+
+fn format_check(check: &CheckOutcome) -> Vec<String> {
+    let report = match check {
+        CheckOutcome::Report(report) => report,
+        CheckOutcome::Error { error } => return vec![format!("Warning: cannot check the repository: {error}")],
+    };
+    let mut lines = vec![format!(
+        "Checked the repository, and read {}.",
+        bytes(report.bytes_read)
+    )];
+    lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
+    if let Some(damage) = report.damage() {
+        let state = match report.newest_is_whole {
+            true => "Note: the newest snapshot is intact, but earlier ones are damaged",
+            false => "Warning: the repository is damaged",
+        };
+        lines.push(format!(
+            "{state}: {damage}. Check its disk; `trellis backup check` lists the affected snapshots."
+        ));
+    }
+    lines
 }

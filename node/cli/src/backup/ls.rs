@@ -13,18 +13,22 @@ use crate::terminal::output::{bytes, note, utc_time};
 
 /// List the objects in a snapshot, or in all snapshots, with their modification times and sizes.
 ///
-/// The exit code is 1 if no object has the prefix, or if a part of the repository is unreadable.
+/// The exit code is 1 if no object has the prefix or the name, or if a part of the repository is unreadable.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis backup ls /mnt/usb/trellis photos/2026/
-  trellis backup ls /mnt/usb/trellis documents/taxes.pdf --key-file backup.key --all")]
+  trellis backup ls /mnt/usb/trellis documents/taxes.pdf --key-file backup.key --all
+  trellis backup ls /mnt/usb/trellis --name taxes --all")]
 pub(crate) struct Ls {
     #[command(flatten)]
     repository: RepositoryArgs,
     /// List only this bucket, or only its objects with this prefix.
     #[arg(value_name = "BUCKET[/PREFIX]")]
     path: Option<String>,
+    /// List only the objects whose key contains this text, in upper or lower case.
+    #[arg(long, value_name = "TEXT")]
+    name: Option<String>,
     /// List the last snapshot up to this time, instead of the newest one. Takes the same values as in `trellis backup restore`.
     #[arg(long, value_name = "TIME", value_parser = parse_selector)]
     at: Option<Selector>,
@@ -54,11 +58,15 @@ impl Ls {
 
         // A listing can be larger than the memory, so each object is printed as soon as it is read.
         let mut out = BufWriter::new(io::stdout());
+        let name = self.name.as_deref().map(fold_case);
         let mut is_empty = true;
         let mut written = Ok(());
         while written.is_ok()
             && let Some(object) = contents.next_object().await?
         {
+            if name.as_ref().is_some_and(|name| !fold_case(&object.key).contains(name)) {
+                continue;
+            }
             written = self.write_object(&mut out, &object, is_empty);
             is_empty = false;
         }
@@ -78,14 +86,13 @@ impl Ls {
             let problems = contents.problems.join("; ");
             return Err(format!("the listing is incomplete: {problems}; run `trellis backup check`").into());
         }
-        match path.filter(|_| is_empty) {
-            Some(path) if self.all => {
-                Err(format!("no snapshot has an object in {path:?}; check the bucket and the prefix").into())
-            }
-            Some(path) => {
-                Err(format!("the snapshot has no object in {path:?}; --all also finds deleted objects").into())
-            }
-            None => Ok(()),
+        let place = path.map(|path| format!(" in {path:?}"));
+        let part = self.name.as_ref().map(|name| format!(" whose key contains {name:?}"));
+        let criteria: String = place.into_iter().chain(part).collect();
+        match self.all {
+            _ if !is_empty || criteria.is_empty() => Ok(()),
+            true => Err(format!("no snapshot has an object{criteria}; check the spelling").into()),
+            false => Err(format!("the snapshot has no object{criteria}; --all also finds deleted objects").into()),
         }
     }
 
@@ -125,6 +132,11 @@ impl Ls {
             false => writeln!(out, "{modified:20}  {size:>10}  {name}"),
         }
     }
+}
+
+/// Unlike the conversion to lower case, this does not depend on a letter's place in its word.
+fn fold_case(text: &str) -> String {
+    text.to_uppercase()
 }
 
 /// Keeps a key from adding lines or controlling the terminal. Other characters stay, so that it can be pasted into --only.

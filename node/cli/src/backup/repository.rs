@@ -162,7 +162,7 @@ fn format_snapshots(snapshots: &[Summary]) -> String {
     )
 }
 
-/// Check that all snapshots can be restored. The exit code is 1 if a file is missing or corrupt.
+/// Check that all snapshots can be restored. The exit code is 1 if a file is missing or corrupt, or if there is no snapshot.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis backup check /mnt/usb/trellis --key-file backup.key --read-data 10")]
 pub(crate) struct Check {
@@ -207,11 +207,9 @@ impl Check {
             lines.extend((!affected.is_empty()).then(|| format!("  affects {}", affected.join(", "))));
         }
         let verdict = match (report.problems.is_empty(), self.read_data) {
-            (true, _) if report.snapshots == 0 => {
-                "Nothing can be restored: no backup has completed, or its files were deleted. Run `trellis backup create`."
-            }
             (true, 100) => "No problem was found.",
             (true, _) => "No problem was found. --read-data 100 also verifies all of the objects' data.",
+            (false, _) if report.snapshots == 0 => "Nothing can be restored.",
             (false, _) => "The repository is damaged. Check its disk, and follow the steps above.",
         };
         format!("{}\n{verdict}", lines.join("\n"))
@@ -228,7 +226,8 @@ fn parse_percent(text: &str) -> Result<u8, &'static str> {
 /// Delete old snapshots, and the files that no other snapshot uses.
 ///
 /// Without --keep-daily, all snapshots are kept, and only unused files are deleted, such as those of runs that filled the destination.
-/// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. Days and months are in UTC.
+/// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. The oldest snapshot is kept
+/// until each rule has its number of days or months, which are in UTC.
 /// The exit code is 1 if a file is missing or cannot be deleted.
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use trellis_mirror::backup::{self, Address, Backup, RunStep, Scope, Selector, Stage, run_steps};
+use trellis_mirror::backup::{self, Address, Backup, Place, RunStep, Scope, Selector, Stage, Unfinished, run_steps};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
 use super::repository::RepositoryArgs;
@@ -29,7 +29,7 @@ const CONFIGURATION_DIRECTORY: &str = "_configuration";
 ///
 /// The command adds what the target is missing, so you can interrupt it and run it again. Objects that the snapshot does not
 /// have stay, and without --overwrite so do all others. If the repository is damaged, the command restores everything else, and names each missing object on
-/// standard error.
+/// standard error. If a rerun would use another snapshot than the unfinished run, it stops until you choose one with --at ID.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -57,8 +57,8 @@ pub(crate) struct Restore {
     /// or the ID of a snapshot.
     #[arg(long, value_name = "TIME", value_parser = parse_selector)]
     at: Option<Selector>,
-    /// Restore only this bucket, or only its objects with this prefix.
-    #[arg(long, value_name = "BUCKET[/PREFIX]")]
+    /// Restore only this bucket, or only its object KEY and the objects below `KEY/`.
+    #[arg(long, value_name = "BUCKET[/KEY]")]
     only: Option<String>,
     /// Replace the objects, their tags and ACLs, and the K2V items that have changed since the snapshot.
     #[arg(long)]
@@ -72,7 +72,8 @@ pub(crate) struct Restore {
     /// Name the objects that would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Without a target, do not ask for confirmation if the cluster has objects, or buckets of the snapshot.
+    /// Without a target, do not ask for confirmation if the cluster has objects or buckets of the snapshot, or would not get
+    /// the access keys.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -114,9 +115,9 @@ impl Restore {
         };
         let backup = self.repository.start(options).await?;
         let log = |finding: &Finding| note(format_finding(finding).trim_start());
-        let mut restore = backup
-            .select(self.at.as_ref().unwrap_or(&Selector::Newest), scope, log)
-            .await?;
+        let selector = self.at.as_ref().unwrap_or(&Selector::Newest);
+        let mut restore = backup.select(selector, scope, log).await?;
+        let unfinished = self.check_unfinished(&backup, &restore, selector).await?;
         note(format!(
             "Using snapshot {} of {}.",
             restore.summary.id,
@@ -136,8 +137,10 @@ impl Restore {
                 true => Vec::new(),
                 false => restore.recorded_buckets(),
             };
-            this_node::confirm(self.yes || self.dry_run, self.overwrite, &without_settings).await?;
+            let omits_keys = self.only.is_none() && !self.settings && !restore.configuration().is_empty();
+            this_node::confirm(self.yes || self.dry_run, self.overwrite, omits_keys, &without_settings).await?;
         }
+        unfinished.start();
         let is_interrupted = Cell::new(false);
         let work = async {
             match &self.target {
@@ -153,13 +156,40 @@ impl Restore {
             is_interrupted.set(true);
             backup.interrupt();
         };
-        self.transfer
+        let result = self
+            .transfer
             .supervise(Box::pin(work), &|| backup.progress(), &interrupt)
-            .await??;
+            .await?;
+        unfinished.end(&backup, result.is_err());
+        result?;
         Ok(Outcome {
             snapshot: Some(restore.summary),
+            check: None,
             report: backup.report(),
         })
+    }
+
+    async fn check_unfinished(
+        &self,
+        backup: &Backup,
+        restore: &backup::Restore,
+        selector: &Selector,
+    ) -> Result<Unfinished, Failure> {
+        let profile;
+        let place = match &self.target {
+            Some(Target::Directory(root)) => Place::Directory(root),
+            Some(Target::Profile(name)) => {
+                profile = local::load_profile(name)?;
+                Place::Store(&profile)
+            }
+            None => {
+                // Only the endpoint identifies the store, and the temporary key does not exist yet.
+                let endpoints = local::connect().await?.get("/v1/endpoints").await?;
+                profile = local::profile("node", &endpoints, "unused", "unused")?;
+                Place::Store(&profile)
+            }
+        };
+        Ok(backup.check_unfinished(restore, selector, place).await?)
     }
 
     fn includes_configuration(&self, restore: &backup::Restore) -> bool {

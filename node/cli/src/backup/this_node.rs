@@ -1,5 +1,7 @@
 //! The steps that a restore takes only if its target is the node on this machine.
 
+use std::io::{IsTerminal, stdin};
+
 use serde_json::Value;
 use trellis_admin::{BucketSummary, ListedBucket, NewBucket, Status};
 use trellis_mirror::backup::{Backup, Journal, Mark, RecordedBucket, Restore};
@@ -11,8 +13,14 @@ use crate::terminal::confirm::require_confirmation;
 use crate::terminal::output::{note, short_id};
 
 /// Names the node. Unless `is_confirmed`, asks before a restore into a cluster that is not known to be empty, or into existing
-/// buckets among `without_settings`, which are those whose permissions the restore leaves as they are.
-pub(super) async fn confirm(is_confirmed: bool, overwrites: bool, without_settings: &[RecordedBucket]) -> CliResult {
+/// buckets among `without_settings`, which are those whose permissions the restore leaves as they are. On a
+/// terminal, it also asks before a restore that `omits_keys` fills an empty cluster.
+pub(super) async fn confirm(
+    is_confirmed: bool,
+    overwrites: bool,
+    omits_keys: bool,
+    without_settings: &[RecordedBucket],
+) -> CliResult {
     let mut node = local::connect().await?;
     let status: Status = node.get("/v1/status/brief").await?;
     let this_node = status.nodes.iter().find(|node| node.id == status.id);
@@ -36,6 +44,13 @@ pub(super) async fn confirm(is_confirmed: bool, overwrites: bool, without_settin
     };
     if !buckets.iter().all(is_empty) {
         return require_confirmation(question, "nothing was restored, because the cluster has objects");
+    }
+    if omits_keys && stdin().is_terminal() {
+        note("The snapshot also has the access keys, policies and permissions, which only --settings restores.");
+        require_confirmation(
+            "Continue without them, so that applications need new credentials?",
+            "nothing was restored; add --settings to restore the access keys too",
+        )?;
     }
     // A first start can have made a bucket public, or given it to another key than the snapshot does.
     let names = without_settings.iter().map(|bucket| bucket.name.as_str());

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 
 use serde::Serialize;
 
-use super::entry::{Details, StoredVersion, ranges_with};
+use super::entry::{Details, StoredVersion, is_in_path, ranges_with};
 use super::repository::{Repository, RunId, Segment, Summary};
 use super::restore::{Selector, choose};
 use crate::error::{Error, Result};
@@ -32,13 +32,22 @@ pub struct Contents {
     pub problems: Vec<String>,
     repository: Repository,
     prefix: String,
-    /// Whether only the key that equals the prefix is listed.
-    is_exact: bool,
+    matching: Matching,
     /// The names of the first segments of the ranges that a cursor has.
     known_ranges: BTreeSet<String>,
     cursors: Vec<Cursor>,
     /// The next object of each cursor, with the cursor's index.
     heads: BinaryHeap<Reverse<(ListedObject, usize)>>,
+}
+
+/// Which of the keys that start with the prefix are listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Matching {
+    All,
+    /// The key that equals the prefix, and the keys below it.
+    Path,
+    /// Only the key that equals the prefix.
+    Exact,
 }
 
 /// The remaining objects of one snapshot.
@@ -60,7 +69,7 @@ impl Repository {
     /// Lists the objects with a prefix. Without a selector, it covers all snapshots, and without a bucket, all buckets.
     pub async fn contents(&self, selector: Option<&Selector>, bucket: Option<&str>, prefix: &str) -> Result<Contents> {
         let mut list = self.snapshots().await?;
-        let mut contents = Contents::new(self, prefix);
+        let mut contents = Contents::new(self, prefix, Matching::All);
         if let Some(selector) = selector {
             let now_ms = self.env().clock.wall_us() / 1000;
             let (id, note) = choose(&list, selector, now_ms).map_err(Error::Other)?;
@@ -77,10 +86,12 @@ impl Repository {
         Ok(contents)
     }
 
-    /// The latest snapshot that has an object with this prefix. Damaged files are skipped.
-    pub(super) async fn last_snapshot_with(&self, bucket: &str, prefix: &str) -> Result<Option<Summary>> {
+    /// The latest snapshot that has an object at or below this path. Damaged files are skipped.
+    pub(super) async fn last_snapshot_with(&self, bucket: &str, path: &str) -> Result<Option<Summary>> {
         let snapshots = self.snapshots().await?.snapshots;
-        Contents::new(self, prefix).last_match(snapshots, bucket).await
+        Contents::new(self, path, Matching::Path)
+            .last_match(snapshots, bucket)
+            .await
     }
 
     /// The latest snapshot before `later` that has an object with exactly this key. It reads at most one range of each.
@@ -92,21 +103,21 @@ impl Repository {
     ) -> Result<Option<Summary>> {
         let mut snapshots = self.snapshots().await?.snapshots;
         snapshots.retain(|summary| summary.id < later);
-        let mut contents = Contents::new(self, key);
-        contents.is_exact = true;
-        contents.last_match(snapshots, bucket).await
+        Contents::new(self, key, Matching::Exact)
+            .last_match(snapshots, bucket)
+            .await
     }
 }
 
 impl Contents {
-    fn new(repository: &Repository, prefix: &str) -> Contents {
+    fn new(repository: &Repository, prefix: &str, matching: Matching) -> Contents {
         Contents {
             snapshots: Vec::new(),
             notes: Vec::new(),
             problems: Vec::new(),
             repository: repository.clone(),
             prefix: prefix.to_owned(),
-            is_exact: false,
+            matching,
             known_ranges: BTreeSet::new(),
             cursors: Vec::new(),
             heads: BinaryHeap::new(),
@@ -139,9 +150,10 @@ impl Contents {
     }
 
     fn matches(&self, key: &str) -> bool {
-        match self.is_exact {
-            true => key == self.prefix,
-            false => key.starts_with(&self.prefix),
+        match self.matching {
+            Matching::All => key.starts_with(&self.prefix),
+            Matching::Path => is_in_path(key, &self.prefix),
+            Matching::Exact => key == self.prefix,
         }
     }
 
@@ -157,7 +169,7 @@ impl Contents {
                 continue;
             }
             for range in ranges_with::<StoredVersion>(&snapshot.segments, &name, &self.prefix) {
-                let is_after_key = self.is_exact && *range[0].label.first > *self.prefix;
+                let is_after_key = self.matching == Matching::Exact && *range[0].label.first > *self.prefix;
                 if !is_after_key && self.known_ranges.insert(range[0].name()) {
                     ranges.push_back(range.iter().map(Segment::without_packs).collect());
                 }

@@ -140,6 +140,9 @@ pub(super) struct StoredVersion {
     pub(super) parts: Vec<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) body: Vec<Extent>,
+    /// The hash of the body in hexadecimal; `None` if the body is empty, or if 0.5.0 or earlier has written the entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sha256: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) annotations: BTreeMap<String, Annotation>,
     /// Why the version could not be read.
@@ -267,6 +270,13 @@ pub(super) fn ranges_with<'a, R: Record>(segments: &'a [Segment], bucket: &str, 
             && (prefix.is_empty() || (R::KIND == StoredVersion::KIND && has_prefix))
     };
     ranges(segments).filter(|range| is_selected(&range[0].label)).collect()
+}
+
+/// Whether a key is this path, or is below it. Every key is below the empty path.
+pub(super) fn is_in_path(key: &str, path: &str) -> bool {
+    let is_directory = path.is_empty() || path.ends_with('/');
+    key.strip_prefix(path)
+        .is_some_and(|rest| is_directory || rest.is_empty() || rest.starts_with('/'))
 }
 
 pub(super) fn header_text(value: &[u8]) -> String {

@@ -25,7 +25,7 @@ pub use crate::journal::{Journal, Mark};
 use crate::loss::Loss;
 use crate::options::Options;
 use crate::profile::{Endpoint, Profile};
-use crate::report::{Progress, Report};
+use crate::report::{Phase, Progress, Report};
 use crate::session::Session;
 pub use contents::{Contents, ListedObject};
 pub use create::Source;
@@ -34,12 +34,18 @@ pub use repository::{
     Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, TOP_NAMES, fuzz,
 };
-pub use restore::{ExportedKey, RecordedBucket, Restore, RunStep, Scope, Selector, Stage, run_steps};
+pub use restore::{
+    ExportedKey, Place, RecordedBucket, Restore, RunStep, Scope, Selector, Stage, Unfinished, run_steps,
+};
+
+/// The default limit on the check before a backup to a bucket, because providers charge for downloads.
+const BUCKET_CHECK_MAX_BYTES: u64 = 256 << 20;
 
 /// A run of `trellis backup create` or `trellis backup restore`.
 pub struct Backup {
     session: Arc<Session>,
     repository: Repository,
+    address: Address,
     /// The store and the bucket of the repository, unless it is a directory.
     location: Option<(Endpoint, String)>,
     started: Duration,
@@ -64,9 +70,22 @@ impl Backup {
         Ok(Backup {
             session,
             repository,
+            address: address.clone(),
             location,
             started,
         })
+    }
+
+    /// Checks the repository, and reads the share of its files that is due at the next run, up to `max_bytes`. That run then
+    /// copies the contents of damaged files again. Neither damage nor an error makes it fail.
+    pub async fn check_sample(&self, max_bytes: Option<u64>) -> Result<CheckReport> {
+        let default = match self.address {
+            Address::Directory(_) => u64::MAX,
+            Address::Bucket { .. } => BUCKET_CHECK_MAX_BYTES,
+        };
+        self.session.start_phase("", Phase::Check, 0);
+        let check = Box::pin(self.repository.check_due(max_bytes.unwrap_or(default)));
+        self.session.unless_stopped(check).await
     }
 
     /// The progress within the current bucket.

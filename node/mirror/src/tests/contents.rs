@@ -1,10 +1,12 @@
 //! Finding objects in snapshots: listings, previews, and restores of deleted objects.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use super::disk::{DAY_S, Disk, files};
 use super::snapshots::fill;
 use super::support::{options, with};
 use crate::Report;
-use crate::backup::{RunId, Scope, Selector};
+use crate::backup::{Place, Retention, RunId, Scope, Selector};
 
 fn only(prefix: &str) -> Scope {
     Scope {
@@ -95,7 +97,7 @@ async fn restore_of_only_deleted_objects_fails_and_names_the_latest_snapshot_wit
                 );
             }
         }
-        assert!(restore_files(&disk, only("0"), false).await.complete);
+        assert!(restore_files(&disk, only("00"), false).await.complete);
         let options = with(|options| options.overwrite = is_versioned);
         assert!(disk.restore(2, only("01"), &source, options).await.complete);
         assert_eq!(source.text("01", &[]).await, "content 1");
@@ -103,10 +105,10 @@ async fn restore_of_only_deleted_objects_fails_and_names_the_latest_snapshot_wit
 }
 
 #[tokio::test]
-async fn restore_of_a_deleted_key_fails_although_it_is_the_prefix_of_another() {
+async fn restore_of_a_deleted_key_fails_although_another_is_below_it() {
     for is_versioned in [false, true] {
         let (disk, source) = fill(is_versioned, 3).await;
-        source.put("01.bak", &[], "copy").await;
+        source.put("01/bak", &[], "copy").await;
         source.put("dir/", &[], "").await;
         source.put("dir/file", &[], "content").await;
         disk.create(&source, 1).await;
@@ -125,8 +127,8 @@ async fn restore_of_a_deleted_key_fails_although_it_is_the_prefix_of_another() {
                 "{report:#?}"
             );
         }
-        assert!(disk.path("files/photos/01.bak").exists());
-        for prefix in ["01.", "02", "dir", "dir/"] {
+        assert!(disk.path("files/photos/01/bak").exists());
+        for prefix in ["01/", "02", "dir", "dir/"] {
             assert!(restore_files(&disk, only(prefix), false).await.complete, "{prefix}");
         }
     }
@@ -181,4 +183,99 @@ async fn dry_run_names_exactly_the_objects_that_would_change() {
         changed_keys(&restore_files(&disk, only(""), true).await),
         ["00", "01", "02"]
     );
+}
+
+#[tokio::test]
+async fn path_selects_its_key_and_those_below_it_but_not_longer_names() {
+    let (disk, source) = fill(false, 0).await;
+    for key in ["a.doc", "a.doc/below", "a.docx", "a.doc-old/below"] {
+        source.put(key, &[], "saved").await;
+    }
+    disk.create(&source, 1).await;
+    for (path, keys) in [
+        ("a.doc", &["a.doc", "a.doc/below"][..]),
+        ("a.doc/", &["a.doc/below"]),
+        ("a.do", &[]),
+    ] {
+        let report = restore_files(&disk, only(path), true).await;
+        assert_eq!(changed_keys(&report), keys);
+        assert_eq!(report.complete, !keys.is_empty());
+        assert!(report.failures.iter().all(|failure| !failure.detail.contains("--at")));
+    }
+}
+
+#[tokio::test]
+async fn file_gets_the_time_of_rclone_and_a_rerun_accepts_either_time_but_no_other_content() {
+    let (disk, source) = fill(false, 0).await;
+    source.put("a", &[("x-amz-meta-mtime", "1000000000.25")], "saved").await;
+    disk.create(&source, 1).await;
+    assert!(restore_files(&disk, only(""), false).await.complete);
+    let path = disk.path("files/photos/a");
+    let recorded = UNIX_EPOCH + Duration::from_millis(1_000_000_000_250);
+    assert_eq!(path.metadata().unwrap().modified().unwrap(), recorded);
+
+    let repository = disk.repository().await;
+    let mut contents = repository.contents(None, None, "").await.unwrap();
+    let uploaded = UNIX_EPOCH + Duration::from_millis(contents.next_object().await.unwrap().unwrap().modified_ms);
+    let second = Duration::from_secs(1);
+    for (time, content, is_copy) in [
+        (recorded - 2 * second, "saved", true),
+        (uploaded + 2 * second, "saved", true),
+        (recorded + 3 * second, "saved", false),
+        (recorded, "other", false),
+    ] {
+        std::fs::write(&path, content).unwrap();
+        std::fs::File::open(&path).unwrap().set_modified(time).unwrap();
+        let report = restore_files(&disk, only(""), false).await;
+        assert_eq!((report.complete, report.counts.versions), (is_copy, 0), "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn unfinished_restore_changes_its_snapshot_only_by_id() {
+    let (disk, source) = fill(false, 2).await;
+    std::fs::create_dir(disk.path("files")).unwrap();
+    let run = async |selector: Selector, path: &str, target: &str, is_interrupted: bool| {
+        let backup = disk.open(options()).await;
+        let restore = backup.select(&selector, only(path), |_| ()).await.unwrap();
+        let root = disk.path(target);
+        let checked = backup
+            .check_unfinished(&restore, &selector, Place::Directory(&root))
+            .await;
+        let unfinished = checked.map_err(|error| error.to_string())?;
+        unfinished.start();
+        if is_interrupted {
+            backup.interrupt();
+        }
+        restore.write_directory(&root).await;
+        unfinished.end(&backup, false);
+        Ok::<bool, String>(backup.report().complete)
+    };
+    let first = disk.create(&source, 1).await.0.id;
+    assert_eq!(run(Selector::Newest, "", "files", true).await, Ok(false));
+    assert_eq!(run(Selector::Newest, "later", "files", false).await, Ok(false));
+    source.put("later", &[], "content").await;
+    let second = disk.create(&source, 2).await.0.id;
+
+    for selector in [Selector::Newest, Selector::Time(2 * DAY_S)] {
+        let error = run(selector, "", "files/../files/", false).await.unwrap_err();
+        assert!(
+            [first, second].iter().all(|id| error.contains(&format!("--at {id}"))),
+            "{error}"
+        );
+    }
+    // Other scopes are independent, and a run that has found nothing to restore is not unfinished.
+    assert_eq!(run(Selector::Newest, "later", "files", false).await, Ok(true));
+    let retention = Retention { daily: 1, monthly: 0 };
+    disk.repository().await.prune(Some(retention), false).await.unwrap();
+    let error = run(Selector::Newest, "", "files", false).await.unwrap_err();
+    assert!(error.contains(&format!("{first}, which was pruned")), "{error}");
+
+    assert_eq!(
+        run(Selector::Id(second.to_string()), "", "files", false).await,
+        Ok(true)
+    );
+    disk.create(&source, 3).await;
+    assert_eq!(run(Selector::Newest, "", "files", false).await, Ok(true));
+    assert_eq!(disk.path("state").read_dir().unwrap().count(), 0);
 }

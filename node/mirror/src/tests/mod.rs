@@ -9,6 +9,8 @@ mod disk;
 mod downloads;
 mod faults;
 mod implicit;
+mod moves;
+mod nights;
 mod principals;
 mod providers;
 mod repositories;

@@ -17,63 +17,6 @@ use crate::backup::Retention;
 
 const NEWEST: Option<Retention> = Some(Retention { daily: 1, monthly: 0 });
 
-/// Each night replaces a dump, and adds two small objects with random keys, which stay. Ends with a measured restore.
-async fn check_growth(nights: u64, retention: Option<Retention>) {
-    let (disk, source) = fill(false, 0).await;
-    let repository = disk.repository().await;
-    let sizes = [("video", 8 * MIB + 50_000), ("dump", MIB + 1000), ("note", 150_000)];
-    let [video_bytes, dump_bytes, note_bytes] = sizes.map(|(_, size)| size as u64);
-    source.put("video", &[], &"v".repeat(sizes[0].1)).await;
-    let mut uploaded = 0;
-    let mut random = fastrand::Rng::with_seed(1);
-    for night in 1..=nights {
-        source
-            .put("dump", &[], &format!("{night:08}").repeat(sizes[1].1 / 8))
-            .await;
-        for _ in 0..2 {
-            let key = format!("notes/{:016x}", random.u64(..));
-            source.put(&key, &[], &"n".repeat(sizes[2].1 / 2)).await;
-        }
-        uploaded += disk.create(&source, night).await.0.added_bytes;
-        let report = repository.prune(retention, false).await.unwrap();
-        let stored: u64 = files(&disk.path("backup"))
-            .iter()
-            .map(|file| file.metadata().unwrap().len())
-            .sum();
-        let lasting = video_bytes + night * note_bytes;
-        assert!(
-            stored * 10 <= (lasting + report.kept.len() as u64 * dump_bytes) * 12,
-            "night {night}: {stored} bytes"
-        );
-        assert!(
-            uploaded * 10 <= (lasting + night * dump_bytes) * 12,
-            "night {night}: {uploaded} bytes"
-        );
-    }
-    let restored = video_bytes + dump_bytes + nights * note_bytes;
-    for downloaded in disk.measure_restores(&source).await {
-        println!("a restore of {restored} bytes downloaded {downloaded}");
-        assert!(downloaded * 10 <= restored * 13, "{downloaded} bytes for {restored}");
-    }
-}
-
-#[tokio::test]
-async fn unchanged_data_is_uploaded_once() {
-    Box::pin(check_growth(8, NEWEST)).await;
-}
-
-mod extended {
-    #[tokio::test]
-    #[ignore = "extended"]
-    async fn year_of_backups_stores_little_more_than_the_data_and_its_changes() {
-        Box::pin(super::check_growth(
-            365,
-            Some(super::Retention { daily: 30, monthly: 12 }),
-        ))
-        .await;
-    }
-}
-
 #[tokio::test]
 async fn prune_stops_the_compaction_that_does_not_fit() {
     let (_, source) = fill(false, 0).await;

@@ -136,7 +136,7 @@ async fn check_recovery(seed: u64) {
         for _ in 0..10 {
             Box::pin(change_access(&source, &mut random)).await;
         }
-        source.put("daily", &[], &day.to_string()).await;
+        source.put("daily", &[], &format!("day {day}")).await;
         if random.bool() {
             let data_files = async || {
                 provider

@@ -255,11 +255,13 @@ async fn damage_costs_only_the_versions_in_the_damaged_files() {
 #[tokio::test]
 async fn prefix_is_restored_over_newer_objects_only_on_request() {
     let (disk, source) = fill(false, 30).await;
+    source.put("1/0", &[], "content 1/0").await;
+    source.put("1/9", &[], "content 1/9").await;
     source.set("", "lifecycle", LIFECYCLE).await;
     disk.create(&source, 1).await;
     source.send("DELETE", "", &[("lifecycle", "")], &[], "").await;
-    source.send("DELETE", "10", &[], &[], "").await;
-    for key in ["09", "19", "20"] {
+    source.send("DELETE", "1/0", &[], &[], "").await;
+    for key in ["09", "1/9", "10"] {
         source.put(key, &[], "encrypted").await;
     }
     disk.create(&source, 5).await;
@@ -272,7 +274,7 @@ async fn prefix_is_restored_over_newer_objects_only_on_request() {
         losses(&disk.restore(3, scope.clone(), &source, options()).await),
         ["conflicts"]
     );
-    assert_eq!(source.text("19", &[]).await, "encrypted");
+    assert_eq!(source.text("1/9", &[]).await, "encrypted");
     assert!(
         disk.restore(3, scope, &source, with(|options| options.overwrite = true))
             .await
@@ -280,9 +282,9 @@ async fn prefix_is_restored_over_newer_objects_only_on_request() {
     );
     for (key, text) in [
         ("09", "encrypted"),
-        ("10", "content 10"),
-        ("19", "content 19"),
-        ("20", "encrypted"),
+        ("1/0", "content 1/0"),
+        ("1/9", "content 1/9"),
+        ("10", "encrypted"),
     ] {
         assert_eq!(source.text(key, &[]).await, text);
     }

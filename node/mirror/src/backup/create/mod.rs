@@ -1,6 +1,7 @@
 //! Creates a snapshot, one bucket after another.
 
 mod advice;
+mod bodies;
 mod catalogue;
 mod digest;
 mod items;
@@ -9,6 +10,7 @@ mod repositories;
 mod reuse;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::entry::{Configuration, Details, Document, Recording, StoredBucket};
 use super::repository::{Bases, Run, Summary};
@@ -21,6 +23,7 @@ use crate::profile::Profile;
 use crate::report::Phase;
 use crate::run::list_buckets;
 use crate::settings::{COPIED, POLICY, PUBLIC_ACCESS_BLOCK};
+use bodies::Bodies;
 use catalogue::Catalogue;
 use items::Items;
 use objects::Objects;
@@ -99,6 +102,7 @@ impl Backup {
             recording = recording.or_else(|| Recording::from_details(&previous.details));
         }
         session.report().buckets.clone_from(&names);
+        let bodies = Arc::new(Bodies::new(&bases));
         let mut catalogue = Catalogue::new(self, run, summary, bases.checkpoint.or(bases.snapshot));
         let mut details = Details {
             buckets: BTreeMap::new(),
@@ -109,7 +113,8 @@ impl Backup {
         };
         for name in names {
             let earlier_losses = self.unaccepted_losses();
-            let result = Box::pin(self.store_bucket(&mut catalogue, s3, k2v, &name, source.bucket.is_none())).await;
+            let result =
+                Box::pin(self.store_bucket(&mut catalogue, &bodies, s3, k2v, &name, source.bucket.is_none())).await;
             if let Some(error) = catalogue.run.failure() {
                 return Err(error);
             }
@@ -187,6 +192,7 @@ impl Backup {
     async fn store_bucket(
         &self,
         catalogue: &mut Catalogue<'_>,
+        bodies: &Arc<Bodies>,
         s3: &Client,
         k2v: Option<&Client>,
         name: &str,
@@ -224,7 +230,8 @@ impl Backup {
         let (has_items, may_have_k2v) = (bucket.has_items, bucket.may_have_k2v());
 
         session.start_phase(name, Phase::Objects, listing.count);
-        let objects = Objects::new(bucket, &stored, listing, catalogue.run.clone(), omits_repositories)?;
+        let run = catalogue.run.clone();
+        let objects = Objects::new(bucket, &stored, listing, run, Arc::clone(bodies), omits_repositories)?;
         catalogue.merge(name, objects).await?;
 
         session.start_phase(name, Phase::Items, 0);

@@ -9,6 +9,7 @@ use trellis_env::Boxed;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 
 use super::advice::note_denial;
+use super::bodies::Bodies;
 use super::catalogue::{Listing, PartialGroups};
 use super::digest::Verifier;
 use super::repositories::Repositories;
@@ -50,6 +51,7 @@ struct Reader {
     session: Arc<Session>,
     bucket: Bucket,
     run: Run,
+    bodies: Arc<Bodies>,
     /// A digest of the bucket's owner and object ownership, which change the ACLs of objects but not their tokens.
     token_suffix: String,
     /// Whether the key may read tags and locks. If it may not, responses omit the headers that reveal them.
@@ -62,6 +64,7 @@ impl Objects {
         stored: &StoredBucket,
         listing: Sorter,
         run: Run,
+        bodies: Arc<Bodies>,
         omits_repositories: bool,
     ) -> Result<Objects> {
         let ownership = stored
@@ -75,6 +78,7 @@ impl Objects {
             session: Arc::clone(&bucket.client.session),
             bucket,
             run,
+            bodies,
             token_suffix: Checksum::of(Algorithm::Crc32, context.as_bytes()).to_base64(),
             has_permissions: OnceCell::new(),
         };
@@ -146,7 +150,7 @@ impl Reader {
         known.extend(base);
         let (mut index, mut changes) = (0, 0);
         while let Some(listed) = versions.get(index) {
-            let previous = known.find(listed, &self.bucket, &self.run).await;
+            let previous = known.find(listed, &self.bodies, &self.bucket, &self.run).await;
             let is_new = previous.as_ref().is_none_or(|previous| previous.etag.is_none());
             let result = self.read_version(listed, previous).await;
             versions[index] = match result {
@@ -260,6 +264,7 @@ impl Reader {
         if let Some(previous) = previous {
             drop(writer);
             stored.body.clone_from(&previous.body);
+            stored.sha256.clone_from(&previous.sha256);
         } else {
             let verifier = Verifier::new(&attributes, &stored.parts, bucket.is_trellis() || bucket.is_amazon());
             if !self
@@ -273,6 +278,7 @@ impl Reader {
                 }
                 self.lose(Loss::Integrity, version.key, "copied as it was read".to_owned());
             }
+            stored.sha256 = (stored.size > 0).then(|| writer.sha256());
             stored.body = writer.finish().await?;
         }
         Box::pin(self.read_subresources(version, &attributes, previous, &mut stored)).await?;

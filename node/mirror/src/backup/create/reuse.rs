@@ -1,11 +1,13 @@
-//! Finds the content of a version among the earlier versions of its key, so that it is stored once.
+//! Finds the content of a version among the earlier versions of its key, or else under another key, so that it is stored once.
 
 use std::collections::HashMap;
 
 use ring::digest;
+use trellis_s3api::object::hex;
 
+use super::bodies::{Bodies, Body};
 use crate::backup::entry::StoredVersion;
-use crate::backup::repository::{Extent, Run};
+use crate::backup::repository::Run;
 use crate::bucket::{Bucket, Version};
 use crate::error::Result;
 
@@ -22,7 +24,7 @@ enum Hint {
 pub(super) struct KnownVersions {
     by_id: HashMap<Box<str>, StoredVersion>,
     /// The bodies by their sizes and hints.
-    bodies: HashMap<(u64, Hint), Vec<Extent>>,
+    bodies: HashMap<(u64, Hint), Body>,
 }
 
 fn hints(version: &StoredVersion) -> impl Iterator<Item = (u64, Hint)> + use<> {
@@ -36,25 +38,36 @@ impl KnownVersions {
     pub(super) fn extend(&mut self, versions: Vec<StoredVersion>) {
         for version in versions.into_iter().filter(|version| version.error.is_none()) {
             self.bodies
-                .extend(hints(&version).map(|hint| (hint, version.body.clone())));
+                .extend(hints(&version).map(|hint| (hint, Body::of(&version))));
             self.by_id.insert(version.version.clone(), version);
         }
     }
 
-    /// An earlier record of a listed version. If only its content is known, the record has nothing but the body.
+    /// An earlier record of a listed version. If only its content is known, the record has nothing but the body
+    /// and its hash.
     ///
     /// The result uses no retired pack. Any error only means that the version is copied from the source.
-    pub(super) async fn find(&mut self, listed: &StoredVersion, bucket: &Bucket, run: &Run) -> Option<StoredVersion> {
+    pub(super) async fn find(
+        &mut self,
+        listed: &StoredVersion,
+        others: &Bodies,
+        bucket: &Bucket,
+        run: &Run,
+    ) -> Option<StoredVersion> {
         let same = self.by_id.remove(&listed.version);
         let mut found = match same.filter(|known| known.entry() == listed.entry()) {
             Some(known) => known,
             None => {
-                let body = hints(listed).find_map(|hint| self.bodies.get(&hint))?.clone();
-                let is_equal = Box::pin(has_content(listed, &body, bucket, run)).await.ok()?;
-                is_equal.then(|| StoredVersion {
-                    body,
+                let body = match hints(listed).find_map(|hint| self.bodies.get(&hint)) {
+                    Some(body) => body.clone(),
+                    None => Box::pin(others.find(listed, run, &bucket.client.session)).await?,
+                };
+                let sha256 = Box::pin(confirm(listed, &body, bucket, run)).await.ok()??;
+                StoredVersion {
+                    body: body.extents,
+                    sha256: Some(sha256),
                     ..StoredVersion::default()
-                })?
+                }
             }
         };
         let annotations = found.annotations.values_mut().map(|annotation| &mut annotation.body);
@@ -68,17 +81,25 @@ impl KnownVersions {
     }
 }
 
-/// Reads a stored body and a version in the source, and returns whether they have the same SHA-256.
-async fn has_content(listed: &StoredVersion, body: &[Extent], bucket: &Bucket, run: &Run) -> Result<bool> {
+/// Reads a version in the source, and returns its SHA-256 if a stored body has the same. The body is read only if its entry
+/// has no hash.
+async fn confirm(listed: &StoredVersion, body: &Body, bucket: &Bucket, run: &Run) -> Result<Option<String>> {
     let _permit = bucket.client.session.stream_permit(listed.size).await;
-    let mut reader = run.repository().body(body, 0..listed.size);
-    let mut stored = digest::Context::new(&digest::SHA256);
-    while let Some(chunk) = reader.chunk().await? {
-        stored.update(&chunk);
-    }
+    let stored = match &body.sha256 {
+        Some(sha256) => sha256.clone(),
+        None => {
+            let mut reader = run.repository().body(&body.extents, 0..listed.size);
+            let mut context = digest::Context::new(&digest::SHA256);
+            while let Some(chunk) = reader.chunk().await? {
+                context.update(&chunk);
+            }
+            hex(context.finish().as_ref())
+        }
+    };
     let version = Version {
         key: &listed.key,
         entry: &listed.entry(),
     };
-    Ok(bucket.hash(version).await?.as_deref() == Some(stored.finish().as_ref()))
+    let current = bucket.hash(version).await?;
+    Ok(current.map(|hash| hex(&hash)).filter(|hash| *hash == stored))
 }

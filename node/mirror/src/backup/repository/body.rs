@@ -1,11 +1,23 @@
 //! Stores bodies in the packs of a run.
 
-use tokio::sync::OwnedSemaphorePermit;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ring::digest;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit};
+use trellis_env::hex::hex;
+use trellis_locks::Mutex;
 
 use super::key::stored_bytes;
 use super::writer::{Age, PACK_MAX_BYTES};
 use super::{Extent, Run};
 use crate::error::Result;
+
+/// A smaller extent is relocated once for each of its users, which limits the memory of [`Relocations`].
+const SHARED_MIN_BYTES: u64 = 16 << 10;
+
+/// The new places of the extents that a run has relocated, so that the copies of an object keep sharing them.
+pub(super) type Relocations = Mutex<BTreeMap<Extent, Arc<OnceCell<Extent>>>>;
 
 /// Stores one body. Dropping it leaves at most unreferenced packs.
 pub(crate) struct BodyWriter {
@@ -14,6 +26,7 @@ pub(crate) struct BodyWriter {
     remaining: u64,
     buffer: Vec<u8>,
     extents: Vec<Extent>,
+    hash: digest::Context,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -24,11 +37,13 @@ impl BodyWriter {
             remaining: size,
             buffer: Vec::new(),
             extents: Vec::new(),
+            hash: digest::Context::new(&digest::SHA256),
             _permit: permit,
         }
     }
 
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
+        self.hash.update(bytes);
         while !bytes.is_empty() {
             if self.buffer.is_empty() {
                 self.buffer
@@ -42,6 +57,11 @@ impl BodyWriter {
             }
         }
         Ok(())
+    }
+
+    /// The hash of the bytes so far, in hexadecimal.
+    pub(crate) fn sha256(&self) -> String {
+        hex(self.hash.clone().finish().as_ref())
     }
 
     /// Returns the location of the body, which is durable after the next checkpoint or snapshot.
@@ -65,7 +85,12 @@ impl Run {
     /// Moves the parts of a body that are in retired packs to new ones, and updates its extents. Fails if they are damaged.
     pub(crate) async fn relocate(&self, extents: &mut [Extent]) -> Result<()> {
         for extent in extents.iter_mut().filter(|extent| !self.can_reuse_body(&[**extent])) {
-            *extent = self.copy_extent(*extent).await?;
+            let old = *extent;
+            let copy = match old.length() >= SHARED_MIN_BYTES {
+                true => Arc::clone(self.relocations().lock().entry(old).or_default()),
+                false => Arc::default(),
+            };
+            *extent = *copy.get_or_try_init(|| self.copy_extent(old)).await?;
         }
         Ok(())
     }

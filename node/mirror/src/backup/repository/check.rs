@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use trellis_spec::backup::Kind;
 
-use super::format::Usages;
+use super::format::{Usage, Usages};
 use super::inventory::Inventory;
 use super::names::{CATALOGUE, FileId, PACKS, RETIRED, record_name};
+use super::sample::{Sample, select_due};
 use super::{Repository, RunId, split_damage};
 use crate::error::Result;
 
@@ -22,6 +24,8 @@ pub struct CheckReport {
     pub files: u64,
     pub bytes_read: u64,
     pub problems: Vec<Problem>,
+    /// Whether there is a snapshot, and the problems affect only those before the newest.
+    pub newest_is_whole: bool,
     pub notes: Vec<String>,
 }
 
@@ -31,6 +35,17 @@ pub struct Problem {
     pub detail: String,
     pub snapshots: BTreeSet<RunId>,
     pub buckets: BTreeSet<String>,
+}
+
+impl CheckReport {
+    /// The problems in one line; `None` if there are none.
+    pub fn damage(&self) -> Option<String> {
+        let (first, others) = self.problems.split_first()?;
+        Some(match others.len() {
+            0 => first.detail.clone(),
+            count => format!("{} (further problems: {count})", first.detail),
+        })
+    }
 }
 
 impl Problem {
@@ -46,13 +61,29 @@ impl Problem {
 impl Repository {
     /// Reads all snapshots and segments, checks the sizes of all packs, and reads a random share of the packs.
     pub async fn check(&self, read_percent: u8) -> Result<CheckReport> {
+        self.check_files(Sample::Random(read_percent)).await
+    }
+
+    /// Reads all snapshots, checks the sizes of all files, and reads those that are due at the next run.
+    pub(crate) async fn check_due(&self, max_bytes: u64) -> Result<CheckReport> {
+        self.check_files(Sample::Due(max_bytes)).await
+    }
+
+    async fn check_files(&self, sample: Sample) -> Result<CheckReport> {
+        // The check before a backup needs no snapshot, and no advice to run one.
+        let precedes_backup = matches!(sample, Sample::Due(_));
         let (mut report, mut usages) = (CheckReport::default(), Usages::new());
         if let Err(error) = self.require_header() {
             report.problems.push(Problem::new(error.to_string(), None));
         }
-        for run in self.records().await?.snapshots() {
+        let records = self.records().await?;
+        let mut is_restorable = false;
+        for run in records.snapshots() {
             match self.listed_record((run, Kind::Snapshot)).await? {
-                Some(Ok(snapshot)) => snapshot.merge_usages(&mut usages),
+                Some(Ok(snapshot)) => {
+                    snapshot.merge_usages(&mut usages);
+                    is_restorable |= snapshot.summary.buckets > 0 || snapshot.summary.failures == 0;
+                }
                 Some(Err(detail)) => {
                     let detail = format!(
                         "{detail}; replace that file from a copy, or delete it to give up that snapshot permanently"
@@ -63,8 +94,10 @@ impl Repository {
             }
             report.snapshots += 1;
         }
-        if report.snapshots == 0 {
-            report.notes.push("the repository has no snapshots".to_owned());
+        if !is_restorable && !precedes_backup {
+            let detail = "nothing can be restored, because no backup has completed, or its files are lost; run `trellis \
+                          backup create`";
+            report.problems.push(Problem::new(detail.to_owned(), None));
         }
         report.files = usages.len() as u64;
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED]).await?;
@@ -74,42 +107,86 @@ impl Repository {
             report.problems.push(Problem::new(detail, Some(run)));
         }
         let mut damaged = BTreeMap::new();
+        let mut add_damage = |file: FileId, usage: Usage, state: &str| {
+            let detail = self.destination.damage(&file.name(usage.area()), state).to_string();
+            damaged.insert(file, Problem::new(detail, None));
+        };
         usages.retain(|file, usage| {
-            let Some(defect) = inventory.defect(*file, *usage) else {
-                return true;
-            };
-            let detail = self.destination.damage(&file.name(usage.area()), defect).to_string();
-            damaged.insert(*file, Problem::new(detail, None));
-            false
+            let defect = inventory.defect(*file, *usage);
+            defect.inspect(|defect| add_damage(*file, *usage, defect)).is_none()
         });
 
-        self.sample(&mut usages, &inventory, read_percent);
-        self.start_progress(usages.len());
-        let reads = stream::iter(usages)
-            .map(|(file, usage)| async move { (file, usage, self.read(&file.name(usage.area())).await.map(drop)) });
-        let mut reads = reads.buffer_unordered(READS_MAX);
-        while let Some((file, usage, result)) = reads.next().await {
-            damaged.extend(
-                split_damage(result)?
-                    .err()
-                    .map(|detail| (file, Problem::new(detail, None))),
-            );
-            report.bytes_read += inventory.size(usage.area(), file).unwrap_or(0);
-            self.destination.session.progress().done += 1;
+        match sample {
+            Sample::Random(percent) => self.keep_random(&mut usages, &inventory, percent),
+            Sample::Due(max_bytes) => {
+                let sequence = self.next_sequence(&records, &inventory).await?;
+                let sizes = usages
+                    .iter()
+                    .filter_map(|(file, usage)| Some((*file, inventory.size(usage.area(), *file)?)));
+                let (due, note) = select_due(sizes, sequence, max_bytes);
+                report.notes.extend(note);
+                usages.retain(|file, usage| {
+                    let is_due = due.binary_search(file).is_ok();
+                    if !is_due && inventory.is_known_damaged(*file) {
+                        add_damage(*file, *usage, "damaged, according to an earlier check");
+                    }
+                    is_due
+                });
+            }
         }
+        report.bytes_read = self.read_files(usages, &inventory, &mut damaged).await?;
 
         if !damaged.is_empty() {
             self.attribute(&mut damaged).await?;
         }
         if !damaged.is_empty() {
-            let files = damaged.keys().copied().collect();
-            report.notes.push(match self.retire_damaged(files, &inventory).await {
-                Ok(()) => self.advice(&damaged).await?,
-                Err(error) => format!("new snapshots may use the damaged files, which could not be marked: {error}"),
-            });
+            match self.retire_damaged(damaged.keys().copied().collect(), &inventory).await {
+                Ok(()) if precedes_backup => {}
+                Ok(()) => report.notes.push(self.advice(&damaged).await?),
+                Err(error) => {
+                    self.unmarked_damage.lock().extend(damaged.keys());
+                    let note = format!("new snapshots may use the damaged files, which could not be marked: {error}");
+                    report.notes.push(note);
+                }
+            }
         }
         report.problems.extend(damaged.into_values());
+        let newest = records.snapshots().pop();
+        let is_older = |problem: &Problem| problem.snapshots.last().is_some_and(|run| Some(*run) < newest);
+        report.newest_is_whole = newest.is_some() && report.problems.iter().all(is_older);
         Ok(report)
+    }
+
+    /// Reads files, adds those that are damaged, and returns their total size.
+    async fn read_files(
+        &self,
+        usages: Usages,
+        inventory: &Inventory,
+        damaged: &mut BTreeMap<FileId, Problem>,
+    ) -> Result<u64> {
+        let session = &self.destination.session;
+        self.start_progress(usages.len());
+        let reads = stream::iter(usages).map(|(file, usage)| async move {
+            let size = inventory.size(usage.area(), file).unwrap_or(0);
+            let _permit = session.stream_permit(size).await;
+            (file, size, self.read(&file.name(usage.area())).await.map(drop))
+        });
+        let mut reads = reads.buffer_unordered(READS_MAX);
+        let mut bytes = 0;
+        let mut repaired = Vec::new();
+        while let Some((file, size, result)) = reads.next().await {
+            match split_damage(result)? {
+                Ok(()) => repaired.extend(inventory.is_known_damaged(file).then_some(file)),
+                Err(detail) => drop(damaged.insert(file, Problem::new(detail, None))),
+            }
+            bytes += size;
+            session.progress().done += 1;
+        }
+        for file in repaired {
+            // The file has been replaced from a copy, and stays retired. If this fails, it is only reported again.
+            let _ = self.destination.put(&file.name(RETIRED), Bytes::new()).await;
+        }
+        Ok(bytes)
     }
 
     /// The next step for damaged files that new snapshots no longer use.
@@ -125,18 +202,6 @@ impl Repository {
              permanently by deleting {}",
             Vec::from_iter(affected.into_iter().map(path)).join(", ")
         ))
-    }
-
-    /// Removes the packs that are not to be read. Retired packs remain, so that known corruption is reported again.
-    fn sample(&self, usages: &mut Usages, inventory: &Inventory, percent: u8) {
-        let packs = usages
-            .iter()
-            .filter(|(file, usage)| usage.is_pack && !inventory.is_retired(**file));
-        let mut packs: Vec<FileId> = packs.map(|(file, _)| *file).collect();
-        packs.sort_by_cached_key(|_| self.env().random_u64());
-        for pack in packs.iter().skip((packs.len() * usize::from(percent)).div_ceil(100)) {
-            usages.remove(pack);
-        }
     }
 
     /// Adds the users of each file, and removes the files whose snapshots a concurrent prune has deleted.

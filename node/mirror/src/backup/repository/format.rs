@@ -82,7 +82,7 @@ pub(crate) struct Label {
 pub(super) struct PackUse(pub(super) FileId, pub(super) u32, pub(super) u32);
 
 /// A pack, and an offset and a length in its plaintext.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Extent(pub(super) FileId, pub(super) u32, pub(super) u32);
 
 /// How a record uses a file. The numbers are 0 for a segment.

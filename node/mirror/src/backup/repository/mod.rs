@@ -7,7 +7,7 @@
 //! | `open`, `inventory` | The creation and identification of a repository; the listing of its data files. |
 //! | `writer`, `endings` | The files of one backup run; the runs that have ended without a snapshot. |
 //! | `body`, `reader` | Writing and reading the bodies in packs. |
-//! | `check`, `prune` | Verification and deletion. [`trellis_spec::backup`] decides what may be deleted. |
+//! | `check`, `sample`, `prune` | Verification and deletion. [`trellis_spec::backup`] decides what may be deleted. |
 //!
 //! [`Error::Corrupt`] means that one file is missing or damaged. After any other error, the destination is unusable.
 
@@ -26,10 +26,12 @@ mod open;
 mod prefix;
 mod prune;
 mod reader;
+mod sample;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,7 +50,7 @@ pub use format::Summary;
 pub(crate) use format::{Extent, Label, Segment, Snapshot, is_header};
 pub use fuzzing::fuzz;
 pub use key::Key;
-use names::{CATALOGUE, RECORDS, Record, parse_record, record_name};
+use names::{CATALOGUE, FileId, RECORDS, Record, parse_record, record_name};
 pub(crate) use names::{HEADER, repository_prefix};
 pub use names::{RunId, TOP_NAMES};
 pub use open::InitReport;
@@ -69,6 +71,8 @@ pub struct Repository {
     /// Without an intact header, the repository can only be read.
     has_header: bool,
     cache: Arc<Mutex<reader::Cache>>,
+    /// The damaged files that a check could not mark. The runs of this process avoid them nevertheless.
+    unmarked_damage: Arc<Mutex<BTreeSet<FileId>>>,
 }
 
 /// The snapshots of a repository.

@@ -83,6 +83,7 @@ impl Repository {
             key,
             has_header,
             cache: Arc::default(),
+            unmarked_damage: Arc::default(),
         };
         if !has_header {
             let roots = repository.records().await?.roots();

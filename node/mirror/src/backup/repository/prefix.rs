@@ -14,14 +14,33 @@ use crate::error::{Error, Result};
 use crate::profile::DEFAULT_REGION;
 use crate::xml::Element;
 
-const VERSIONING_NOTE: &str = "the bucket has versioning, so pruning frees no space without a lifecycle rule that expires \
-                               noncurrent versions (docs/operate/backup-schedule.md)";
+const VERSIONING_NOTE: &str = "the bucket has versioning, so pruning frees no space without a lifecycle rule that expires all \
+                               noncurrent versions, whatever their number, size and tags (docs/operate/backup-schedule.md)";
 
 pub(super) struct Prefix {
     pub(super) client: Client,
     pub(super) bucket: String,
     /// Empty, or ends with a slash.
     pub(super) prefix: String,
+}
+
+/// Whether a lifecycle rule removes every file below a prefix after its deletion.
+///
+/// Such a file has no tags, and exactly one noncurrent version, which a rule that retains any newer versions never removes.
+fn frees_files(rule: &Element, prefix: &str) -> bool {
+    let Some(expiration) = rule.child("NoncurrentVersionExpiration") else {
+        return false;
+    };
+    let is_met = |condition: &Element| match condition.name.as_str() {
+        "Prefix" => prefix.starts_with(&condition.text),
+        "ObjectSizeGreaterThan" => condition.text == "0",
+        _ => false,
+    };
+    let filters = rule.all("Filter").chain(rule.all("Prefix"));
+    rule.get("Status") == Some("Enabled")
+        && expiration.get("NoncurrentDays").is_some()
+        && matches!(expiration.get("NewerNoncurrentVersions"), None | Some("" | "0"))
+        && filters.flat_map(Element::leaves).all(is_met)
 }
 
 impl Prefix {
@@ -54,14 +73,7 @@ impl Prefix {
         let call = Call::new("GetBucketLifecycleConfiguration", Method::GET, &self.bucket).query("lifecycle", "");
         let reply = self.client.send_once(&call).await;
         let rules = reply.and_then(|reply| reply.xml(&["LifecycleConfiguration"]));
-        let removes_files = |rule: &Element| {
-            let filter = rule.child("Filter").unwrap_or(rule);
-            let filter = filter.child("And").unwrap_or(filter);
-            rule.get("Status") == Some("Enabled")
-                && rule.child("NoncurrentVersionExpiration").is_some()
-                && self.prefix.starts_with(filter.get("Prefix").unwrap_or_default())
-        };
-        let has_rule = rules.is_ok_and(|rules| rules.all("Rule").any(removes_files));
+        let has_rule = rules.is_ok_and(|rules| rules.all("Rule").any(|rule| frees_files(rule, &self.prefix)));
         (!has_rule).then(|| VERSIONING_NOTE.to_owned())
     }
 
@@ -190,5 +202,38 @@ impl Prefix {
             }
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rule_for_all_noncurrent_versions_of_the_repository_frees_its_files() {
+        let frees = |filter: &str, expiration: &str| {
+            let rule = format!(
+                "<Rule><Status>Enabled</Status>{filter}<NoncurrentVersionExpiration>{expiration}\
+                 </NoncurrentVersionExpiration></Rule>"
+            );
+            frees_files(&Element::parse(rule.as_bytes()).unwrap(), "backup/")
+        };
+        let days = "<NoncurrentDays>30</NoncurrentDays>";
+        for (filter, expected) in [
+            ("<Filter/>", true),
+            ("<Prefix>back</Prefix>", true),
+            ("<Filter><And><Prefix>backup/</Prefix></And></Filter>", true),
+            ("<Filter><Prefix>backup/catalogue/</Prefix></Filter>", false),
+            ("<Filter><Tag><Key>old</Key><Value/></Tag></Filter>", false),
+            ("<Filter><ObjectSizeLessThan>9</ObjectSizeLessThan></Filter>", false),
+            (
+                "<Filter><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></Filter>",
+                false,
+            ),
+        ] {
+            assert_eq!(frees(filter, days), expected, "{filter}");
+        }
+        let retaining = format!("{days}<NewerNoncurrentVersions>1</NewerNoncurrentVersions>");
+        assert!(!frees("<Filter/>", &retaining) && !frees("<Filter/>", ""));
     }
 }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use trellis_spec::backup::Kind;
+use trellis_spec::backup::{Dated, Kind, retained};
+use trellis_spec::flaw::Sound;
 
 use super::endings::Endings;
 use super::format::Usages;
@@ -24,6 +25,7 @@ const OUTAGES_MAX: usize = 16;
 const PROBLEMS_MAX: usize = 100;
 
 /// The number of days and of months, in UTC, whose last snapshots are kept. Periods without a snapshot do not count.
+/// The oldest snapshot is kept too, until there are that many periods.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
     pub daily: u32,
@@ -51,30 +53,35 @@ impl PruneReport {
 }
 
 impl Retention {
-    /// Selects among all snapshots, and again among the complete ones, so that an incomplete one displaces none of those.
+    /// The snapshots to keep.
     pub(super) fn select(self, snapshots: &[Summary]) -> BTreeSet<RunId> {
         let mut kept = BTreeSet::new();
         for (count, pattern) in [(self.daily.max(1), "YYYY-MM-DD"), (self.monthly, "YYYY-MM")] {
-            for failures_max in [0, u64::MAX] {
-                let mut periods = BTreeSet::new();
-                let candidates = snapshots
-                    .iter()
-                    .rev()
-                    .filter(|snapshot| snapshot.failures <= failures_max);
-                let last = candidates
-                    .filter(|snapshot| periods.insert(format_time(snapshot.time_ms)[..pattern.len()].to_owned()));
-                kept.extend(last.take(count as usize).map(|snapshot| snapshot.id));
-            }
+            let dated = snapshots.iter().map(|snapshot| Dated {
+                id: snapshot.id,
+                period: format_time(snapshot.time_ms)[..pattern.len()].to_owned(),
+                is_complete: snapshot.failures == 0,
+            });
+            kept.extend(retained::<Sound, _, _>(&Vec::from_iter(dated), count as usize));
         }
         kept
     }
 }
 
-fn unreadable(detail: &str) -> Error {
-    Error::Other(format!(
-        "cannot determine which data is in use, because {detail}; replace that file from a copy, or delete it while no \
-         backup is running. Without the file, the next prune permanently deletes the data that only its backup uses"
-    ))
+/// The records whose files must be kept.
+#[derive(Default)]
+struct Roots {
+    /// The files that the readable ones use.
+    usages: Usages,
+    /// The runs of the others, each with the cause.
+    unreadable: Vec<(RunId, String)>,
+}
+
+impl Roots {
+    fn may_use(&self, file: FileId) -> bool {
+        let mut unreadable = self.unreadable.iter();
+        self.usages.contains_key(&file) || unreadable.any(|(root, _)| Records::may_use(*root, file.run))
+    }
 }
 
 impl Repository {
@@ -84,9 +91,7 @@ impl Repository {
         self.require_header()?;
         let records = self.records().await?;
         let list = self.summaries(&records).await?;
-        if let Some((_, detail)) = list.unreadable.first() {
-            return Err(unreadable(detail));
-        }
+        let unreadable = Vec::from_iter(list.unreadable.iter().map(|(run, _)| *run));
         let newest = list.snapshots.last().map(|snapshot| snapshot.id);
         // The files are listed before the records that decide about them. A backup writes its start record before its
         // first file, so every listed file of a running backup is then protected.
@@ -100,7 +105,7 @@ impl Repository {
             None => Usages::new(),
         };
         let mut report = PruneReport::default();
-        let is_damaged = self.is_damaged(&current, &inventory).await?;
+        let is_damaged = unreadable.last().copied() > newest || self.is_damaged(&current, &inventory).await?;
         if is_damaged {
             let problem = "all snapshots are kept, because the newest one is damaged; run `trellis backup create`";
             report.add_problem(problem.to_owned());
@@ -120,26 +125,33 @@ impl Repository {
         let endings = self.endings().await?;
         let is_full = endings.is_full(&records);
         let is_abandoned = |run| is_full && endings.contains(run);
-        let (records, usages) = if dry_run {
+        let (records, roots) = if dry_run {
             let records = predict(&records, &report.removed, is_abandoned);
-            let usages = self.read_roots(&records).await?.ok_or_else(|| self.busy())?;
-            (records, usages)
+            let roots = self.read_roots(&records).await?.ok_or_else(|| self.busy())?;
+            (records, roots)
         } else {
             self.remove_records(&records, is_abandoned, &mut report).await?;
             self.list_roots().await?
         };
         // Otherwise, a store that omits files from a listing would cause the loss of their data.
-        let is_listed = |snapshot: &Summary| records.confirms((snapshot.id, Kind::Snapshot));
-        if !report.kept.iter().all(is_listed) {
+        let mut remaining = report.kept.iter().map(|snapshot| snapshot.id).chain(unreadable);
+        if !remaining.all(|run| records.confirms((run, Kind::Snapshot))) {
             return Err(self.busy());
         }
         assert!(
-            current.keys().all(|file| usages.contains_key(file)),
+            current.keys().all(|file| roots.may_use(*file)),
             "the newest snapshot is a root, so none of its files is garbage"
         );
-        let garbage = garbage(&inventory, &records, &usages, newest, &endings);
-        let damaged = self.report_damage(&usages, &inventory, &mut report).await?;
-        if newest.is_none() && garbage.is_empty() {
+        let garbage = garbage(&inventory, &records, &roots, newest, &endings);
+        let damaged = self.report_damage(&roots.usages, &inventory, &mut report).await?;
+        for (_, detail) in &roots.unreadable {
+            report.notes.push(format!(
+                "{detail}, so the files of its run and of all earlier ones are kept; replace that file from a copy, or \
+                 delete it while no backup is running. Without the file, the next prune permanently deletes the data that \
+                 only its backup uses"
+            ));
+        }
+        if records.snapshots().is_empty() && garbage.is_empty() {
             let note = "the repository has no snapshots, so nothing was deleted";
             report.notes.push(note.to_owned());
         }
@@ -311,27 +323,28 @@ impl Repository {
         }
     }
 
-    async fn list_roots(&self) -> Result<(Records, Usages)> {
+    async fn list_roots(&self) -> Result<(Records, Roots)> {
         for _ in 0..ATTEMPTS_MAX {
             let records = self.records().await?;
-            if let Some(usages) = self.read_roots(&records).await? {
-                return Ok((records, usages));
+            if let Some(roots) = self.read_roots(&records).await? {
+                return Ok((records, roots));
             }
         }
         Err(self.busy())
     }
 
-    /// The files that the roots use; `None` if a root has been removed, because an unlisted record may have replaced it.
-    async fn read_roots(&self, records: &Records) -> Result<Option<Usages>> {
-        let mut usages = Usages::new();
+    /// Returns `None` if a root has been removed, because an unlisted record may have replaced it.
+    async fn read_roots(&self, records: &Records) -> Result<Option<Roots>> {
+        let mut roots = Roots::default();
         // The records of running backups change soonest, so they are read first.
         for root in records.roots().into_iter().rev() {
-            let Some(content) = self.listed_record(root).await? else {
-                return Ok(None);
-            };
-            content.map_err(|detail| unreadable(&detail))?.merge_usages(&mut usages);
+            match self.listed_record(root).await? {
+                Some(Ok(content)) => content.merge_usages(&mut roots.usages),
+                Some(Err(detail)) => roots.unreadable.push((root.0, detail)),
+                None => return Ok(None),
+            }
         }
-        Ok(Some(usages))
+        Ok(Some(roots))
     }
 }
 
@@ -347,7 +360,7 @@ fn predict(records: &Records, removed: &[Summary], is_abandoned: impl Fn(RunId) 
 fn garbage(
     inventory: &Inventory,
     records: &Records,
-    usages: &Usages,
+    roots: &Roots,
     newest: Option<RunId>,
     endings: &Endings,
 ) -> Vec<(String, u64)> {
@@ -363,7 +376,7 @@ fn garbage(
     for (area, files) in &inventory.areas {
         let unused = files
             .iter()
-            .filter(|(file, _)| is_garbage(file.run, usages.contains_key(*file)));
+            .filter(|(file, _)| is_garbage(file.run, roots.may_use(**file)));
         garbage.extend(unused.map(|(file, size)| (file.name(area), *size)));
     }
     for (run, name, size) in &inventory.temporary {

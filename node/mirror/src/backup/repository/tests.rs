@@ -163,6 +163,9 @@ fn retention_follows_the_order_of_runs_and_keeps_complete_snapshots() {
         kept(2, 2, &[(1, 0), (2, 0), (40, 0), (41, 0), (50, 0), (50, 0)]),
         [1, 3, 5]
     );
+    assert_eq!(kept(2, 0, &[(1, 0), (1, 0), (1, 0)]), [0, 2]);
+    assert_eq!(kept(2, 0, &[(1, 0), (1, 0), (2, 0)]), [1, 2]);
+    assert_eq!(kept(1, 2, &[(1, 0), (2, 0), (3, 0)]), [0, 2]);
     assert_eq!(kept(1, 0, &[(1, 0), (2, 1), (3, 1)]), [0, 2]);
     assert_eq!(kept(0, 0, &[(9000, 0), (2, 0)]), [1]);
 }
@@ -240,12 +243,39 @@ async fn truncated_or_missing_pack_is_found_without_reading_it() {
 }
 
 #[tokio::test]
-async fn corrupt_snapshot_stops_a_prune_but_not_a_backup() {
+async fn corrupt_snapshot_keeps_the_files_that_it_may_use_and_stops_nothing() {
     let (fixture, repository) = Fixture::new().await;
-    let (old, new) = (back_up(&repository, &[1]).await, back_up(&repository, &[2]).await);
-    corrupt(fixture.path(&record_name((new[0].file.run, Kind::Snapshot))));
-    assert_fails(repository.prune(NEWEST, false).await, ".snapshot is corrupt");
+    let old = back_up(&repository, &[1]).await;
+    let run = start(&repository).await;
+    let reusing = run.finish(snapshot(&[old[0].clone(), store(&run, 2).await])).await;
+    let path = fixture.path(&record_name((reusing.unwrap().id, Kind::Snapshot)));
+    let intact = fs::read(&path).unwrap();
+    corrupt(path.clone());
+    let report = repository.prune(NEWEST, false).await.unwrap();
+    assert!(report.problems[0].contains("newest one is damaged"), "{report:#?}");
+    assert!(!repository.check(0).await.unwrap().newest_is_whole);
     assert!(start(&repository).await.can_reuse(&old[0]));
+
+    let later = back_up(&repository, &[3]).await;
+    back_up(&repository, &[4]).await;
+    let report = repository.prune(NEWEST, false).await.unwrap();
+    assert!(
+        report.problems.is_empty() && report.notes[0].contains(".snapshot is corrupt"),
+        "{report:#?}"
+    );
+    assert_eq!(report.removed.len(), 2);
+    assert!(!fixture.pack(&later[0]).exists());
+    assert!(repository.check(0).await.unwrap().newest_is_whole);
+    fs::write(path, intact).unwrap();
+    assert!(problems(&repository, 100).await.is_empty());
+}
+
+#[tokio::test]
+async fn check_fails_without_a_snapshot_unless_it_precedes_a_backup() {
+    let (_fixture, repository) = Fixture::new().await;
+    let report = repository.check(100).await.unwrap();
+    assert!(report.damage().unwrap().starts_with("nothing can be restored") && !report.newest_is_whole);
+    assert_eq!(repository.check_due(u64::MAX).await.unwrap().damage(), None);
 }
 
 #[tokio::test]

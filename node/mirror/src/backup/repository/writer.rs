@@ -10,10 +10,12 @@ use tokio::sync::{Semaphore, watch};
 use trellis_locks::Mutex;
 use trellis_spec::backup::Kind;
 
+use super::body::Relocations;
 use super::format::encode;
+use super::inventory::Inventory;
 use super::key::stored_bytes;
 use super::names::{CATALOGUE, Ending, FileId, PACKS, RETIRED, ending_name, record_name};
-use super::{ATTEMPTS_MAX, BodyWriter, Extent, Label, Repository, RunId, Segment, Snapshot, Summary};
+use super::{ATTEMPTS_MAX, BodyWriter, Extent, Label, Records, Repository, RunId, Segment, Snapshot, Summary};
 use crate::error::{Error, Result};
 
 pub(super) const PACK_MAX_BYTES: usize = 8 << 20;
@@ -62,6 +64,7 @@ struct State {
     may_have_snapshot: AtomicBool,
     /// The packs that collect small bodies, by their [`Age`].
     shared_packs: Mutex<[Option<OpenPack>; 2]>,
+    relocations: Relocations,
     large_bodies: Arc<Semaphore>,
     uploads: watch::Sender<Uploads>,
 }
@@ -88,16 +91,22 @@ impl Repository {
         Err(self.busy())
     }
 
+    /// The sequence number of the next run. The inventory must include the catalogue.
+    pub(super) async fn next_sequence(&self, records: &Records, inventory: &Inventory) -> Result<u32> {
+        // The catalogue also shows the runs whose snapshots were lost.
+        let mut runs = inventory.runs();
+        runs.extend(records.select(|_, _| true).pop().map(|(run, _)| run));
+        runs.extend(self.endings().await?.0.into_keys());
+        Ok(runs.last().map_or(0, |run| run.sequence).saturating_add(1))
+    }
+
     /// Returns `None` if a base was removed meanwhile.
     async fn try_start(&self) -> Result<Option<(Run, Bases)>> {
         let records = self.records().await?;
-        // The catalogue also shows the runs whose snapshots were lost.
-        let mut runs = self.inventory(&[CATALOGUE]).await?.runs();
-        runs.extend(records.select(|_, _| true).pop().map(|(run, _)| run));
-        runs.extend(self.endings().await?.0.into_keys());
-        let last = runs.last().map_or(0, |run| run.sequence);
         let id = RunId {
-            sequence: last.saturating_add(1),
+            sequence: self
+                .next_sequence(&records, &self.inventory(&[CATALOGUE]).await?)
+                .await?,
             nonce: self.env().random_u64() as u32,
         };
         let mut candidates: Vec<_> = records
@@ -141,7 +150,10 @@ impl Repository {
             areas.extend([CATALOGUE, PACKS]);
         }
         let inventory = self.inventory(&areas).await?;
-        let is_fit = |file, usage| !inventory.is_retired(file) && inventory.defect(file, usage).is_none();
+        let unmarked = self.unmarked_damage.lock().clone();
+        let is_fit = |file, usage| {
+            !inventory.is_retired(file) && !unmarked.contains(&file) && inventory.defect(file, usage).is_none()
+        };
         let state = State {
             repository: self.clone(),
             id,
@@ -154,6 +166,7 @@ impl Repository {
             first_unpublished: AtomicU32::new(0),
             may_have_snapshot: AtomicBool::new(false),
             shared_packs: Mutex::default(),
+            relocations: Relocations::default(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             uploads: watch::Sender::new(Uploads::default()),
         };
@@ -196,6 +209,10 @@ impl Run {
 
     pub(crate) fn repository(&self) -> &Repository {
         &self.0.repository
+    }
+
+    pub(super) fn relocations(&self) -> &Relocations {
+        &self.0.relocations
     }
 
     /// Stores catalogue entries. `extents` are all those in the entries.

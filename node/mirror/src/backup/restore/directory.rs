@@ -2,13 +2,12 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
 
 use tempfile::NamedTempFile;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::{hex, unhex};
 
-use super::{Context, Restore};
+use super::{Context, Restore, files};
 use crate::backup::entry::{StoredItem, StoredVersion};
 use crate::error::{Error, Result};
 use crate::loss::Loss;
@@ -146,15 +145,14 @@ impl File {
 
     async fn write(&self) -> Result<()> {
         let (session, version, path) = (&self.context.session, &self.version, self.root.join(&self.path));
-        let modified = UNIX_EPOCH + Duration::from_millis(version.modified_ms);
         if !session.options.overwrite
             && let Ok(existing) = path.symlink_metadata()
         {
             let is_copy = match self.is_directory {
                 true => existing.is_dir(),
-                false => {
-                    existing.is_file() && existing.len() == version.size && existing.modified().ok() == Some(modified)
-                }
+                false => files::is_copy(&path, &existing, version)
+                    .await
+                    .map_err(|cause| Error::Other(format!("cannot compare {path:?} with the snapshot: {cause}")))?,
             };
             match is_copy {
                 true => session.count(|counts| counts.unchanged += 1),
@@ -184,14 +182,14 @@ impl File {
                 }
             }
             file.as_file()
-                .set_modified(modified)
+                .set_modified(files::modification_time(version))
                 .map_err(|error| self.error(&error))?;
             let result = if session.options.overwrite {
-                file.persist(&path)
+                file.persist(&path).map(drop).map_err(io::Error::from)
             } else {
-                file.persist_noclobber(&path)
+                files::persist_new(file, &path)
             };
-            result.map_err(|error| self.error(&error.error))?;
+            result.map_err(|error| self.error(&error))?;
         }
         session.preview(&self.bucket, &version.key, Some(&version.entry()));
         session.count(|counts| (counts.versions, counts.bytes) = (counts.versions + 1, counts.bytes + version.size));

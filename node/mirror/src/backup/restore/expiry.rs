@@ -7,7 +7,7 @@ use trellis_s3api::settings::lifecycle::{Action, Lifecycle, Position, VersionSub
 use trellis_s3api::tags::{Tag, Tags};
 
 use super::Restore;
-use crate::backup::entry::{StoredVersion, ranges_with};
+use crate::backup::entry::{StoredVersion, is_in_path, ranges_with};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::xml::Element;
@@ -22,7 +22,7 @@ struct Calendar {
 }
 
 impl Restore {
-    /// The indices of the rules that are due for a version with this prefix.
+    /// The indices of the rules that are due for a version at or below the path `prefix`.
     pub(super) async fn due_rules(
         &self,
         job: &Job,
@@ -58,7 +58,7 @@ impl Restore {
                     Err(error) => return Err(self.context.halt(&error)),
                 }
             }
-            versions.retain(|version| version.key.starts_with(prefix) && version.error.is_none());
+            versions.retain(|version| is_in_path(&version.key, prefix) && version.error.is_none());
             for history in versions.chunk_by(|a, b| a.key == b.key) {
                 let deleting = open.extract_if(.., |(_, lifecycle)| deletes_any(lifecycle, history, calendar));
                 due.extend(deleting.map(|(index, _)| index));

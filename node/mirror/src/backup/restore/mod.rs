@@ -2,6 +2,7 @@
 
 mod directory;
 mod expiry;
+mod files;
 mod items;
 mod key_names;
 mod order;
@@ -12,6 +13,7 @@ mod selection;
 mod settings;
 mod statements;
 mod store;
+mod unfinished;
 mod view;
 
 use std::collections::BTreeMap;
@@ -32,13 +34,14 @@ pub use owners::RecordedBucket;
 pub use plan::{RunStep, Stage, run_steps};
 pub use selection::Selector;
 pub(super) use selection::choose;
+pub use unfinished::{Place, Unfinished};
 
 /// The part of a snapshot to restore.
 #[derive(Debug, Clone, Default)]
 pub struct Scope {
     /// The only bucket; `None` for all buckets.
     pub bucket: Option<String>,
-    /// The prefix of the object keys. K2V items are restored only if it is empty.
+    /// Selects this key and the keys below it, as in a file system. K2V items are restored only if it is empty.
     pub prefix: String,
     /// Whether buckets that already exist get their settings too.
     pub with_settings: bool,

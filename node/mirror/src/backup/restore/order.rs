@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use trellis_env::Boxed;
 
 use super::Restore;
-use crate::backup::entry::{Record, StoredItem, StoredVersion};
+use crate::backup::entry::{Record, StoredItem, StoredVersion, is_in_path};
 use crate::backup::repository::{Extent, PackOffset, ReadPlan, Summary};
 use crate::backup::spawn;
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ impl Restore {
         let mut has_exact_object = false;
         for range in self.ranges::<StoredVersion>(bucket) {
             let mut records = self.read::<StoredVersion>(range).await?;
-            records.retain(|version| version.key.starts_with(prefix));
+            records.retain(|version| is_in_path(&version.key, prefix));
             session.progress().done += records.len() as u64;
             for history in records.chunk_by(|a, b| a.key == b.key) {
                 has_key = true;
@@ -109,19 +109,19 @@ impl Restore {
         !scope.prefix.is_empty() || (scope.bucket.is_some() && !has_other_purpose)
     }
 
-    /// Reports if the prefix is the key of an object in an earlier snapshot, because longer keys would hide its absence.
+    /// Reports if the prefix is the key of an object in an earlier snapshot, because the keys below it would hide its absence.
     async fn report_deleted_key(&self, bucket: &str) {
         let key = &self.scope.prefix;
         let repository = &self.context.repository;
         let detail = match repository.last_snapshot_with_key(bucket, key, self.summary.id).await {
             Ok(None) => return,
             Ok(Some(last)) => format!(
-                "this object was deleted before this snapshot, which has only longer keys with that prefix; {}",
+                "this object was deleted before this snapshot, which has only keys below it; {}",
                 recommend(&last)
             ),
             // The other objects do not depend on earlier snapshots, so their restore continues.
             Err(error) => {
-                format!("the snapshot has only longer keys with that prefix, and earlier ones are unreadable: {error}")
+                format!("the snapshot has only keys below this one, and earlier ones are unreadable: {error}")
             }
         };
         self.context.session.fail(bucket, Some(key), detail);
@@ -144,15 +144,19 @@ impl Restore {
             }
             // The bucket has always been empty.
             (None, false) if prefix.is_empty() => return Ok(()),
-            (None, false) => "no other snapshot has such an object; `trellis backup ls` lists the keys".to_owned(),
+            (None, false) => {
+                "no other snapshot has such an object; --only needs the entire name of an object or a directory, \
+                              which `trellis backup ls` finds"
+                    .to_owned()
+            }
         };
         let state = match (prefix.is_empty(), has_key) {
             (true, true) => "all objects were deleted before this snapshot".to_owned(),
             (true, false) => "the bucket is empty in this snapshot".to_owned(),
-            (false, true) => format!("all objects that start with {prefix:?} were deleted before this snapshot"),
+            (false, true) => format!("all objects at or below {prefix:?} were deleted before this snapshot"),
             (false, false) => {
                 return Err(Error::Other(format!(
-                    "no key in the snapshot starts with {prefix:?}; {advice}"
+                    "the snapshot has no key at or below {prefix:?}; {advice}"
                 )));
             }
         };
