@@ -238,7 +238,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The last complete run of backup {{ $labels.backup }} started {{ $value | humanizeDuration }} ago"
-          runbook: "Read the report in `journalctl -u trellis-snapshot`, or in the log of the job that runs the backup: docs/operate/backup.md"
+          runbook: "Read the report in `journalctl -u 'trellis-snapshot*'`, or in the log of the job that runs the backup: docs/operate/backup.md"
 
       - alert: TrellisBackupNeverCompleted
         expr: max by (backup) (trellis_backup_age_seconds and trellis_backup_completed == 0) > 24 * 3600

@@ -25,7 +25,7 @@ from machines import Failure, find, require, wait_until
 from network import Internet, enter_isolation, run
 from pages import REPOSITORY, Section, fill
 
-CLUSTER, BACKUP = "deploy/cluster.md", "operate/backup.md"
+CLUSTER, BACKUP, SCHEDULE = "deploy/cluster.md", "operate/backup.md", "operate/backup-schedule.md"
 NAME = "s3.example.org"
 TRUST = "export CURL_CA_BUNDLE=fullchain.pem AWS_CA_BUNDLE=fullchain.pem\n"
 PICTURE, ITEM = "photos/2026/cat.jpg", "photos/album?sort_key=title"
@@ -191,14 +191,28 @@ class Journey:
         require_sample(self.home.run(command), sample)
         self.require_complete_backup(self.home)
         self.home.run(page.inline("sudo install"))
-        for section in Section(BACKUP, "Check the backup"), Section("operate/backup-schedule.md", "Weekly or by hand"):
+        for section in Section(BACKUP, "Check the backup"), Section(SCHEDULE, "Weekly or by hand"):
             self.home.run(section.blocks()[0])
 
         names = ["trellis/backup.conf", "trellis/backup.key", "systemd/system/trellis-snapshot.service.d/repository.conf"]
         files = {path: path.read_text() for path in (self.home.path(f"/etc/{name}") for name in names)}
         self.home.run(command)
-        require("already has" in self.home.run(command.replace("usb/trellis", "usb/other"), status=1), "no reason is given")
+        self.add_and_stop_a_destination()
         require(all(path.read_text() == text for path, text in files.items()), "a repeated setup has replaced a file")
+
+    def add_and_stop_a_destination(self) -> None:
+        page = Section(SCHEDULE, "Add a destination")
+        (command,), (sample,) = page.blocks(), page.blocks("text")
+        output = self.home.run(command)
+        require_sample(output, sample)
+        first, second = status(self.home)["backups"]
+        require(first["complete_as_of_ms"] and second["complete_as_of_ms"], "a destination has no complete run")
+        timer = f"trellis-snapshot@{second['name']}.timer"
+        require(self.home.run(f"systemctl is-enabled {timer}").strip() == "enabled", "the second timer is not enabled")
+        (stop,) = Section(SCHEDULE, "Change the destination").blocks()
+        self.home.run(stop.replace(first["destination"], second["destination"]))
+        require(self.home.run(f"systemctl is-enabled {timer}").strip() == "disabled", "the second timer is still enabled")
+        self.require_complete_backup(self.home)
 
     def restore_objects(self) -> None:
         self.delete_picture(self.home, self.first_key)

@@ -1,6 +1,7 @@
 """A stand-in for systemctl. It applies the commands, variables, user and capability of a unit, but not its sandbox."""
 
 import os
+import re
 import select
 import shlex
 import signal
@@ -11,9 +12,15 @@ from pathlib import Path
 UNITS = Path("/etc/systemd/system")
 
 
+def unit_file(unit: str) -> Path:
+    """The file of a unit, which for an instance is its template."""
+    return UNITS / re.sub(r"@[^.]+", "@", unit)
+
+
 def settings(unit: str, key: str) -> list[str]:
-    files = [UNITS / unit, *sorted((UNITS / f"{unit}.d").glob("*.conf"))]
-    lines = [line for file in files for line in file.read_text().splitlines()]
+    instance = Path(unit).stem.partition("@")[2]
+    files = [unit_file(unit), *sorted((UNITS / f"{unit}.d").glob("*.conf"))]
+    lines = [line.replace("%i", instance) for file in files for line in file.read_text().splitlines()]
     return [line.removeprefix(f"{key}=") for line in lines if line.startswith(f"{key}=")]
 
 
@@ -44,15 +51,19 @@ def main(arguments: list[str]) -> None:
         return
     *action, name = arguments
     unit = name if "." in name else f"{name}.service"
-    if not (UNITS / unit).exists():
+    if not unit_file(unit).exists():
         sys.exit(f"Unit {unit} not found.")
     match action:
         case ["cat"]:
-            print((UNITS / unit).read_text())
+            print(unit_file(unit).read_text())
         case ["show", "--property=User", "--value"]:
             print(*settings(unit, "User"))
         case ["enable", "--now"] if unit.endswith(".timer"):
             Path(f"/run/{unit}.enabled").touch()
+        case ["disable", "--now"] if unit.endswith(".timer"):
+            Path(f"/run/{unit}.enabled").unlink(missing_ok=True)
+        case ["stop"] if settings(unit, "Type") == ["oneshot"]:
+            pass  # It has ended before `start` returns.
         case ["is-enabled"]:
             print("enabled" if Path(f"/run/{unit}.enabled").exists() else "disabled")
         case ["enable", "--now"] | ["start"] | ["start", "--no-block"]:

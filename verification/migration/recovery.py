@@ -59,6 +59,8 @@ def check_failures_are_recorded(cluster: Cluster) -> None:
     backup(cluster, "create cluster ./disk")
     (advice,) = backup(cluster, "check ./disk", status=1)["notes"]
     assert advice.startswith("the newest snapshot does not use the damaged files"), advice
+    assert backup_problems(cluster) == ["the last prune of backup nightly failed"]
+    assert cluster.json("status")["backups"][0]["old_damage"]
     backup(cluster, "prune ./disk --keep-daily 1")
     backup(cluster, "check ./disk")
     assert backup_problems(cluster) == []

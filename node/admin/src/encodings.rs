@@ -129,6 +129,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         former_owners: choices.any(),
         retained: choices.any(),
         joining: choices.any(),
+        backups: choices.any(),
     }
 }
 

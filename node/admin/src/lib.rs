@@ -83,6 +83,7 @@ pub use error::AdminError;
 pub use port::AdminPages;
 pub use size::binary_size;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::backups::{BackupError, BackupStatus};
 pub use status::context::endpoints::Endpoints;
 pub use status::context::serving::ServingReport;
 pub use status::context::simulated::{SimulatedStatus, evaluate_simulated, simulated_status};

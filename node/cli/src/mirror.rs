@@ -120,7 +120,12 @@ impl Mirror {
                 "all buckets cannot be copied into one; name a bucket of the source, or none of the destination\n";
             exit_with(clap::Error::raw(ErrorKind::ArgumentConflict, message));
         }
-        self.record.run(&self.source, || self.mirror())
+        let destination = match &self.destination.bucket {
+            Some(bucket) => format!("{}/{bucket}", self.destination.profile),
+            None => self.destination.profile.clone(),
+        };
+        let run = self.record.start(&self.source, destination);
+        run.complete(&self.mirror()?)
     }
 
     /// Runs the mirror and prints its report. Succeeds only if the mirror is complete.

@@ -11,6 +11,7 @@ use trellis_cluster::folder::{NodeDirectory, NodeName, read_name};
 use trellis_config::membership::is_address;
 use trellis_env::Env;
 
+use super::backup::warn_of_stopping_backups;
 use super::cluster_secret::Revoke;
 use super::layout::stage;
 use super::names::id_of;
@@ -178,7 +179,9 @@ impl Node {
             Node::Forget(Forget { node: old, admin }) => admin.with_node(async |mut node| {
                 let old = id_of(&mut node, old).await?;
                 let forgotten: ForgottenNode = node.post("/v1/nodes/forget", &ForgetNode { node: old }).await?;
-                admin.print(&forgotten, format_forgotten)
+                admin.print(&forgotten, format_forgotten)?;
+                warn_of_stopping_backups(&mut node, &forgotten.id).await;
+                Ok(())
             }),
             Node::Revoke(revoke) => revoke.run(),
             Node::ConfirmDate(ConfirmDate { date, admin }) => admin.with_node(async |mut node| {

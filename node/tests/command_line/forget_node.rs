@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::Signal;
 
 use super::generated::Servers;
-use super::support::{fails, json, ok, status, text};
+use super::support::{fails, json, ok, status, text, trellis};
 
 /// The length of an abbreviated node ID.
 const ID_DIGITS: usize = 16;
@@ -37,6 +37,14 @@ impl Servers {
         fails(1, &[arguments, &["--config", &self.config(1)]].concat())
     }
 
+    /// Runs a command on the first node, which must warn that the backup `usb` stops. Returns its output.
+    fn run_naming_the_backup(&self, arguments: &[&str]) -> String {
+        let output = trellis(arguments).args(["--config", &self.config(1)]).output().unwrap();
+        let warns = String::from_utf8_lossy(&output.stderr).contains("the backup usb to offsite/usb stops");
+        assert!(output.status.success() && warns, "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     fn lists(&self, observer: u16, id: &str) -> bool {
         self.run_on(observer, &["node", "list"]).contains(id)
     }
@@ -56,12 +64,28 @@ impl Servers {
 #[test]
 fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     let servers = Servers::generate(3, 8);
-    let [mut first, second, third] = [1, 2, 3].map(|number| servers.start(number));
+    let [mut first, second, mut third] = [1, 2, 3].map(|number| servers.start(number));
     let old_id = servers.short_id(3);
     first.wait_until("all are connected", || {
         servers.is_connected(1, &old_id)
             && servers.is_connected(2, &old_id)
             && servers.is_connected(1, &servers.short_id(2))
+    });
+    // The run fails for lack of a profile, but is recorded with its node.
+    let mut backup = trellis(&[
+        "backup",
+        "create",
+        "cluster",
+        "offsite/usb",
+        "--key-file",
+        "key",
+        "--record",
+        "usb",
+    ]);
+    backup.env_clear().env("TRELLIS_CONFIG", servers.config(3));
+    third.wait_until("the backup is recorded", || {
+        backup.output().unwrap();
+        servers.run_on(1, &["backup", "list"]).contains("offsite/usb")
     });
     assert!(third.stop_by(Signal::TERM).success());
     servers.create_fourth();
@@ -84,7 +108,7 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
         "{error}"
     );
 
-    servers.run_on(1, &["node", "replace", &old_id, &new_id]);
+    servers.run_naming_the_backup(&["node", "replace", &old_id, &new_id]);
     first.wait_until("the new one is connected", || servers.is_connected(1, &new_id));
     let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
@@ -94,7 +118,9 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
 
     // Node 2 is offline while the others forget the old node, and still lists it when it returns.
     assert!(second.stop_by(Signal::TERM).success());
-    let output = servers.run_on(1, &["node", "forget", &old_id]);
+    let output = servers.run_naming_the_backup(&["node", "forget", &old_id]);
+    assert!(status_of(1).contains("backup usb has stopped"), "{}", status_of(1));
+    servers.run_on(1, &["backup", "forget", "usb"]);
     assert!(output.contains(&format!("node {old_id} is forgotten")), "{output}");
     let repetition = servers.run_on(1, &["node", "forget", &old_id]);
     assert!(repetition.contains("was already forgotten"), "{repetition}");

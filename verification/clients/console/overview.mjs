@@ -33,15 +33,23 @@ export async function checkTrafficAndMap(page, endpoints) {
 async function checkLastBackup(page) {
   const { card } = tools(page, "");
   const started = Date.now() - 3 * 3600 * 1000;
-  const json = [
-    { name: "nightly", last_started_ms: started, complete_as_of_ms: started },
-    { name: "weekly", last_started_ms: started, complete_as_of_ms: null },
-  ];
-  await page.route("**/v1/backups", (route) => route.fulfill({ json }));
+  const none = { destination: null, node: null, complete_as_of_ms: null, checked_ms: null, old_damage: null, errors: [] };
+  const errors = [{ task: "create", failed_ms: started, cause: "<b>unplugged</b>" }];
+  await page.route("**/v1/status", async (route) => {
+    const status = await (await route.fetch()).json();
+    const nightly = { destination: "/mnt/usb", node: status.id, complete_as_of_ms: started, checked_ms: started };
+    const backups = [
+      { ...none, ...nightly, name: "nightly", old_damage: "a pack is missing" },
+      { ...none, name: "weekly", errors },
+    ];
+    await route.fulfill({ json: { ...status, backups } });
+  });
   await page.reload();
-  await card("nightly").getByText(" ago").waitFor();
-  await card("weekly").getByText("is in progress or has failed").waitFor();
-  await page.unroute("**/v1/backups");
+  await card("nightly").getByText("written by node attic").waitFor();
+  await card("nightly").getByText("Note: a pack is missing").waitFor();
+  await card("weekly").getByText("Never", { exact: true }).waitFor();
+  await card("weekly").getByText("<b>unplugged</b>").waitFor();
+  await page.unrouteAll({ behavior: "wait" });
   await page.reload();
   await card("Requests").waitFor();
 }

@@ -3,6 +3,7 @@
 //! The types are serialised as JSON and are also read by other versions of the CLI, so their field and variant names
 //! must not change. The submodules gather the data for the reports.
 
+pub(crate) mod backups;
 mod bucket;
 pub(crate) mod context;
 pub(crate) mod health;
@@ -21,6 +22,7 @@ use trellis_spec::layout::assign::Role;
 use trellis_storage::{DirectoryState, WriteAdmission};
 use trellis_store::{BucketMove, RightChange};
 
+use backups::BackupStatus;
 pub use bucket::BucketSummary;
 use local::no_role::NoRole;
 use peers::links::LinkStatus;
@@ -102,6 +104,10 @@ pub struct Status {
     pub retained: Vec<RetainedBlocks>,
     /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
     pub joining: Vec<String>,
+    /// The recorded backups, when the node last read them.
+    // A node of 0.5.0 omits this field.
+    #[serde(default)]
+    pub backups: Vec<BackupStatus>,
 }
 
 /// The blocks that a node keeps because they may be the last copies of objects that a forced layout has lost.

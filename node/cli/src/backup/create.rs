@@ -8,10 +8,11 @@ use trellis_env::{Env, units};
 use trellis_mirror::Location;
 use trellis_mirror::backup::{CheckReport, Configuration, Source};
 
+use super::record::{Run, TaskResult, destination_of};
 use super::repository::RepositoryArgs;
 use super::{Outcome, RecordArgs, configuration, local};
 use crate::CliResult;
-use crate::mirror::{Failure, TransferArgs, block_on, format_report, require_complete};
+use crate::mirror::{Failure, TransferArgs, block_on, format_report};
 use crate::terminal::output::{bytes, print};
 
 /// Add a snapshot of all buckets, or of one, to a repository.
@@ -65,20 +66,27 @@ impl Create {
     pub(super) fn run(self) -> CliResult {
         // An invalid command line must exit before a run is recorded.
         self.repository.key_file();
-        let result = self.record.run(&self.source, || {
-            let mut outcome = block_on(self.create())?;
+        let run = self
+            .record
+            .start(&self.source, destination_of(&self.repository.address));
+        let report = block_on(self.create(&run)).and_then(|mut outcome| {
+            match &outcome.check {
+                Some(CheckOutcome::Report(report)) => run.record_check(&TaskResult::of_check(report)),
+                Some(CheckOutcome::Error { error }) => run.record_check(&TaskResult::Failed(error.clone())),
+                None => {}
+            }
             print(self.transfer.json, &outcome, || format_outcome(&outcome))?;
             // The record requires that the run has accounted for every bucket.
             outcome.report.buckets.extend_from_slice(&self.exclude);
-            require_complete(outcome.report)
+            Ok(outcome.report)
         });
-        result.inspect_err(|_| self.record.record_failure(&self.source))
+        run.finish(report)
     }
 
-    async fn create(&self) -> Result<Outcome, Failure> {
+    async fn create(&self, run: &Run<'_>) -> Result<Outcome, Failure> {
         let profile = local::load_profile(&self.source.profile)?;
         let mut source = Source {
-            recording: self.record.recording(&profile),
+            recording: run.recording(&profile),
             profile,
             bucket: self.source.bucket.clone(),
             excluded: self.exclude.clone(),

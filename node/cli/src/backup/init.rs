@@ -26,7 +26,8 @@ pub(crate) struct Init {
     ///
     /// The command creates a read-only access key, writes backup.conf and backup.key next to the node's configuration file,
     /// gives them and the repository to the node's user, and enables trellis-snapshot.timer. Without systemd, it prints a line
-    /// for cron. It replaces no key file, profile, policy or drop-in, so you can run it again.
+    /// for cron. It replaces no key file, profile, policy or drop-in, so you can run it again. Run it with another repository to
+    /// add a destination, which gets its own timer and its own line in the status.
     #[arg(long)]
     nightly: bool,
     /// Do not ask for confirmation before scheduling prunes of existing snapshots.

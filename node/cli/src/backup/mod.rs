@@ -3,6 +3,7 @@
 mod configuration;
 mod create;
 mod credentials_file;
+mod destinations;
 mod init;
 pub(crate) mod keys;
 mod local;
@@ -25,6 +26,7 @@ use trellis_mirror::backup::Summary;
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{format_duration, table, utc_time};
+pub(super) use destinations::warn_of_stopping_backups;
 pub(super) use record::RecordArgs;
 pub(super) use temporary_key::is_temporary_key;
 
@@ -40,6 +42,7 @@ pub(super) enum Backup {
     Restore(restore::Restore),
     Check(repository::Check),
     Prune(repository::Prune),
+    Stop(nightly::Stop),
     /// List the backups that --record has recorded, with the start of their last run and of their last complete run.
     #[command(after_help = "Example:\n  trellis backup list")]
     List {
@@ -47,6 +50,8 @@ pub(super) enum Backup {
         admin: AdminArgs,
     },
     /// Remove the record of a backup that no longer runs, which ends its alerts. No data is deleted.
+    ///
+    /// To end a nightly backup, run `trellis backup stop` on its node instead.
     #[command(after_help = "Example:\n  trellis backup forget offsite")]
     Forget {
         /// The name of the backup.
@@ -67,6 +72,7 @@ impl Backup {
             Backup::Restore(restore) => restore.run(),
             Backup::Check(check) => check.run(),
             Backup::Prune(prune) => prune.run(),
+            Backup::Stop(stop) => stop.run(),
 
             Backup::List { admin } => admin.with_node(async |mut node| {
                 let backups: Vec<BackupReport> = node.get("/v1/backups").await?;
@@ -92,10 +98,17 @@ fn format_list(backups: &[BackupReport]) -> String {
         let max_age = backup
             .failed_task()
             .map_or_else(|| format_duration(backup.max_age_s), |_| String::new());
-        [backup.name.clone(), utc_time(backup.last_started_ms), complete, max_age]
+        let destination = backup.destination.clone().unwrap_or_default();
+        [
+            backup.name.clone(),
+            utc_time(backup.last_started_ms),
+            complete,
+            max_age,
+            destination,
+        ]
     };
     table(
-        ["NAME", "LAST RUN", "LAST COMPLETE RUN", "MAX AGE"],
+        ["NAME", "LAST RUN", "LAST COMPLETE RUN", "MAX AGE", "DESTINATION"],
         backups.iter().map(row),
     )
 }

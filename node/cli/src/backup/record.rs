@@ -1,16 +1,20 @@
 //! The options with which `trellis backup create` and `trellis mirror` record their runs in the source cluster.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trellis_admin::{BackupReport, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 use trellis_env::Env;
-use trellis_mirror::backup::Recording;
+use trellis_mirror::backup::{Address, CheckReport, Recording};
 use trellis_mirror::{Location, Profile, Report, send_signed};
 
+use super::destinations::Records;
 use super::{configuration, local};
 use crate::CliResult;
-use crate::mirror::{Failure, block_on};
+use crate::joining::service::resolve;
+use crate::mirror::{Failure, block_on, require_complete};
 use crate::terminal::admin::{AdminArgs, seconds};
 use crate::terminal::output::note;
 
@@ -20,7 +24,8 @@ pub(crate) struct RecordArgs {
     /// Record the run under this name in the source cluster, which then reports the age of the last complete run.
     ///
     /// The command uses the node on this machine, as `trellis status` does without options. A copy of all buckets does not count as
-    /// complete if the source's key cannot see one of them.
+    /// complete if the source's key cannot see one of them. If the name belongs to another destination or node, it gets a number,
+    /// as in NAME-2.
     #[arg(long, value_name = "NAME", value_parser = check_backup_name)]
     record: Option<String>,
     /// Report the backup as old once its last complete run has this age, such as `8d` for a weekly one. The default is 60h.
@@ -37,9 +42,51 @@ fn parse_max_age(text: &str) -> Result<u64, String> {
     NewRun::check_max_age(seconds(text)?)
 }
 
+/// The result of a command on a repository, as the status reports it.
+pub(super) enum TaskResult {
+    Succeeded,
+    /// A check has found this damage, which does not affect the newest snapshot. It is a note, and not a warning.
+    OldDamage(String),
+    /// The command has failed for this reason, or a check has found that the newest snapshot is damaged.
+    Failed(String),
+}
+
+impl TaskResult {
+    /// The result of a check that has run to its end.
+    pub(super) fn of_check(report: &CheckReport) -> TaskResult {
+        match report.damage() {
+            None => TaskResult::Succeeded,
+            Some(damage) if report.newest_is_whole => {
+                TaskResult::OldDamage(format!("only older snapshots are damaged: {damage}"))
+            }
+            Some(damage) => TaskResult::Failed(damage),
+        }
+    }
+}
+
+/// The destination that the record of a repository has. A directory need not exist.
+pub(super) fn destination_of(address: &Address) -> String {
+    match address {
+        Address::Directory(path) => {
+            let absolute = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+            resolve(&absolute)
+                .components()
+                .collect::<PathBuf>()
+                .display()
+                .to_string()
+        }
+        Address::Bucket { .. } => address.to_string(),
+    }
+}
+
 /// Records the result of a prune or a check where the backup's runs are recorded, if this machine can reach that cluster.
-pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTask, succeeded: bool) -> CliResult {
-    let route = format!("/v1/backups/{}/maintenance", check_backup_name(&recording.name)?);
+pub(super) async fn record_maintenance(
+    recording: Recording,
+    address: &Address,
+    task: MaintenanceTask,
+    result: &TaskResult,
+) -> CliResult {
+    let name = check_backup_name(&recording.name)?;
     let is_same_cluster = match recording.admin_url {
         Some(_) => {
             local::load_profile(&recording.profile).is_ok_and(|profile| profile.access_key == recording.access_key)
@@ -54,12 +101,19 @@ pub(super) async fn record_maintenance(recording: Recording, task: MaintenanceTa
         bucket: None,
     };
     let arguments = RecordArgs {
-        record: Some(recording.name),
+        record: None,
         max_age: None,
         admin_url: recording.admin_url,
     };
-    let body = json!({ "task": task, "succeeded": succeeded });
-    arguments.call(&source, &route, Some(body)).await
+    // After a schedule has ended, its name can be given to another destination.
+    let records: Vec<BackupReport> = arguments.call(&source, "/v1/backups", None).await?;
+    let mut named = records.iter().filter(|record| record.name == name);
+    if let Some(record) = named.find(|record| !record.writes_to(&destination_of(address)))
+        && let Some(other) = &record.destination
+    {
+        return Err(format!("the backup {name} has another destination, {other}").into());
+    }
+    arguments.send_result(&source, &name, task, result).await
 }
 
 /// Warns if the recording of a failure has failed too.
@@ -71,58 +125,153 @@ pub(super) fn warn_if_unrecorded(recording: CliResult) {
     }
 }
 
-impl RecordArgs {
-    /// Where the run with this source is recorded, if it is.
+/// A run of a backup, which continues even if it cannot be recorded.
+pub(crate) struct Run<'a> {
+    arguments: &'a RecordArgs,
+    source: &'a Location,
+    destination: String,
+    /// The record after the start of the run; `None` without `--record`.
+    record: Option<Result<BackupReport, Failure>>,
+}
+
+impl Run<'_> {
+    /// Records the result of the check that is part of the run.
+    pub(super) fn record_check(&self, result: &TaskResult) {
+        if let Err(error) = self.record_result(MaintenanceTask::Check, result) {
+            note(format!(
+                "warning: `trellis status` will not report the result of the check: {error}"
+            ));
+        }
+    }
+
+    /// Where the run is recorded, if it is.
     pub(super) fn recording(&self, source: &Profile) -> Option<Recording> {
+        let name = match self.record.as_ref()? {
+            Ok(record) => record.name.clone(),
+            Err(_) => self.arguments.record.clone()?,
+        };
         Some(Recording {
-            name: self.record.clone()?,
+            name,
             profile: source.name.clone(),
             access_key: source.access_key.clone(),
-            admin_url: self.admin_url.clone(),
+            admin_url: self.arguments.admin_url.clone(),
         })
     }
 
-    /// Runs `copy`, and records its start and its success. The copy runs even if it cannot be recorded.
-    pub(crate) fn run(&self, source: &Location, copy: impl FnOnce() -> Result<Report, Failure>) -> CliResult {
-        let Some(name) = &self.record else {
-            return copy().map(drop);
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let record = runtime.block_on(self.record_start(source, name));
-        if let Err(error) = &record {
-            note(format!("warning: cannot record the start of the run: {error}"));
+    /// Records the outcome of `trellis backup create`, and converts it to the result of the command.
+    ///
+    /// The cause of a failure can be the loss of the whole repository, which must not wait until the last complete run is old.
+    pub(super) fn finish(&self, outcome: Result<Report, Failure>) -> CliResult {
+        let gap = outcome.as_ref().ok().and_then(first_gap);
+        let result = outcome
+            .and_then(require_complete)
+            .and_then(|report| self.complete(&report));
+        if let Err(error) = &result {
+            let cause = gap.unwrap_or_else(|| error.to_string());
+            warn_if_unrecorded(self.record_result(MaintenanceTask::Create, &TaskResult::Failed(cause)));
         }
-        let report = copy()?;
-        let error = |cause: Failure| format!("the run is not recorded as complete: {cause}");
-        let started_ms = record.map_err(error)?.last_started_ms;
-        if source.bucket.is_none() {
-            runtime
-                .block_on(self.check_coverage(source, &report, started_ms))
-                .map_err(error)?;
-        }
-        let (route, run) = (
-            format!("/v1/backups/{name}/complete"),
-            json!(CompleteRun { started_ms }),
-        );
-        let _: BackupReport = runtime.block_on(self.call(source, &route, Some(run))).map_err(error)?;
+        result
+    }
+
+    /// Records that the run has copied everything.
+    pub(crate) fn complete(&self, report: &Report) -> CliResult {
+        let Some(record) = &self.record else { return Ok(()) };
+        let error = |cause: &Failure| format!("the run is not recorded as complete: {cause}");
+        let record = record.as_ref().map_err(error)?;
+        let started_ms = record.last_started_ms;
+        let recorded: Result<BackupReport, Failure> = block_on(async {
+            if self.source.bucket.is_none() {
+                self.arguments.check_coverage(self.source, report, started_ms).await?;
+            }
+            let route = format!("/v1/backups/{}/complete", record.name);
+            let run = json!(CompleteRun { started_ms });
+            self.arguments.call(self.source, &route, Some(run)).await
+        });
+        recorded.as_ref().map_err(error)?;
         Ok(())
     }
 
-    async fn record_start(&self, source: &Location, name: &str) -> Result<BackupReport, Failure> {
-        let route = format!("/v1/backups/{name}/start");
-        let run = json!(NewRun {
-            max_age_s: self.max_age
-        });
-        self.call(source, &route, Some(run)).await
+    fn record_result(&self, task: MaintenanceTask, result: &TaskResult) -> CliResult {
+        let (Some(stem), Some(record)) = (&self.arguments.record, &self.record) else {
+            return Ok(());
+        };
+        block_on(async {
+            let name = match record {
+                Ok(record) => record.name.clone(),
+                // The node may be running by now.
+                Err(_) => {
+                    self.arguments
+                        .send_start(self.source, stem, &self.destination)
+                        .await?
+                        .name
+                }
+            };
+            self.arguments.send_result(self.source, &name, task, result).await
+        })
+    }
+}
+
+/// The first reason why a run is incomplete, if it is.
+fn first_gap(report: &Report) -> Option<String> {
+    // A failure of the entire run or of a bucket explains more than that of an object.
+    let Some(failure) = report.failures.iter().min_by_key(|failure| failure.key.is_some()) else {
+        let loss = report.losses.iter().find(|loss| !loss.accepted)?;
+        return Some(format!("the loss {} is not accepted: {}", loss.name, loss.description));
+    };
+    Some(match &failure.key {
+        Some(key) => format!("{}/{key}: {}", failure.bucket, failure.detail),
+        None if failure.bucket.is_empty() => failure.detail.clone(),
+        None => format!("{}: {}", failure.bucket, failure.detail),
+    })
+}
+
+impl RecordArgs {
+    /// Records the start of a run, if `--record` was given.
+    pub(crate) fn start<'a>(&'a self, source: &'a Location, destination: String) -> Run<'a> {
+        let start = |stem: &String| block_on(self.send_start(source, stem, &destination));
+        let record = self.record.as_ref().map(start);
+        if let Some(Err(error)) = &record {
+            note(format!("warning: cannot record the start of the run: {error}"));
+        }
+        Run {
+            arguments: self,
+            source,
+            destination,
+            record,
+        }
     }
 
-    /// Records that `trellis backup create` has failed. The cause can be the loss of the whole repository, which must not
-    /// wait until the last complete run is old.
-    pub(super) fn record_failure(&self, source: &Location) {
-        let Some(name) = &self.record else { return };
+    async fn send_start(&self, source: &Location, stem: &str, destination: &str) -> Result<BackupReport, Failure> {
+        let records = Records {
+            backups: self.call(source, "/v1/backups", None).await?,
+            nodes: match self.admin_url {
+                Some(_) => Vec::new(),
+                None => self.call(source, "/v1/nodes", None).await?,
+            },
+        };
+        let name = check_backup_name(&records.name_for(stem, destination))?;
+        let run = json!(records.new_run(destination, self.max_age));
+        self.call(source, &format!("/v1/backups/{name}/start"), Some(run)).await
+    }
+
+    async fn send_result(
+        &self,
+        source: &Location,
+        name: &str,
+        task: MaintenanceTask,
+        result: &TaskResult,
+    ) -> CliResult {
         let route = format!("/v1/backups/{name}/maintenance");
-        let body = json!({ "task": MaintenanceTask::Create, "succeeded": false });
-        warn_if_unrecorded(block_on(self.call(source, &route, Some(body))));
+        let succeeded = !matches!(result, TaskResult::Failed(_));
+        if let TaskResult::OldDamage(detail) | TaskResult::Failed(detail) = result {
+            let body = json!({ "task": task, "succeeded": succeeded, "detail": detail });
+            // A node of 0.5.0 rejects the detail, but must still learn of a failure.
+            if self.call::<()>(source, &route, Some(body)).await.is_ok() {
+                return Ok(());
+            }
+        }
+        let body = json!({ "task": task, "succeeded": succeeded });
+        self.call(source, &route, Some(body)).await
     }
 
     /// Fails if the run missed a bucket that existed at its start, because ListBuckets hides it from the source's key.

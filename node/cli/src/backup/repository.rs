@@ -12,7 +12,7 @@ use trellis_mirror::backup::{
 use trellis_mirror::{Options, Profile};
 
 use super::local;
-use super::record::{record_maintenance, warn_if_unrecorded};
+use super::record::{TaskResult, record_maintenance, warn_if_unrecorded};
 use crate::CliResult;
 use crate::mirror::{Failure, block_on};
 use crate::terminal::output::{Exit, bytes, counted, note, print, table, utc_time};
@@ -58,8 +58,8 @@ impl RepositoryArgs {
     }
 
     /// Records the result of a prune or a check, if the backups are recorded.
-    fn record(&self, task: MaintenanceTask, succeeded: bool) {
-        let result = block_on(async {
+    fn record(&self, task: MaintenanceTask, result: &TaskResult) {
+        let recorded = block_on(async {
             let options = Options {
                 retries: RECORD_RETRIES,
                 ..Options::default()
@@ -70,12 +70,12 @@ impl RepositoryArgs {
                 return Ok(());
             };
             match repository.recording().await? {
-                Some(recording) => record_maintenance(recording, task, succeeded).await,
+                Some(recording) => record_maintenance(recording, &self.address, task, result).await,
                 None => Ok(()),
             }
         });
-        if !succeeded {
-            warn_if_unrecorded(result);
+        if let TaskResult::Failed(_) = result {
+            warn_if_unrecorded(recorded);
         }
     }
 
@@ -182,7 +182,11 @@ impl Check {
             .repository
             .run(async |repository| repository.check(self.read_data).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
-        self.repository.record(MaintenanceTask::Check, succeeded);
+        let result = match &report {
+            Ok(report) => TaskResult::of_check(report),
+            Err(error) => TaskResult::Failed(error.to_string()),
+        };
+        self.repository.record(MaintenanceTask::Check, &result);
         let report = report?;
         print(self.json, &report, || self.format(&report))?;
         succeeded.then_some(()).ok_or_else(|| Exit(1).into())
@@ -261,7 +265,12 @@ impl Prune {
             .run(async |repository| Box::pin(repository.prune(retention, self.dry_run)).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
         if !self.dry_run {
-            self.repository.record(MaintenanceTask::Prune, succeeded);
+            let result = match report.as_ref().map(|report| report.problems.first()) {
+                Ok(None) => TaskResult::Succeeded,
+                Ok(Some(problem)) => TaskResult::Failed(problem.to_string()),
+                Err(error) => TaskResult::Failed(error.to_string()),
+            };
+            self.repository.record(MaintenanceTask::Prune, &result);
         }
         let report = report?;
         print(self.json, &report, || self.format(&report))?;

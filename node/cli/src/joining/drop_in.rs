@@ -78,7 +78,7 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 /// Whether the system may delete the files in a directory.
-pub(super) fn is_temporary(dir: &Path) -> bool {
+pub(crate) fn is_temporary(dir: &Path) -> bool {
     TEMPORARY.iter().any(|temporary| dir.starts_with(temporary))
 }
 

@@ -12,6 +12,7 @@ use trellis_env::{Env, boxed};
 
 use super::{POLL_INTERVAL, options, sudo};
 use crate::CliResult;
+use crate::backup::warn_of_stopping_backups;
 use crate::layout::show;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::output::{counted, print_line, quoted, short_id};
@@ -110,6 +111,7 @@ impl Proposal<'_> {
                  2. If the old node is still running, stop it once it has handed over all its data: {sudo}trellis status{options}\n  \
                  3. Remove it from the list of nodes: {sudo}trellis node forget {id}{options}"
             ));
+            warn_of_stopping_backups(node, &old).await;
         }
         Ok(())
     }

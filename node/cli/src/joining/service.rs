@@ -181,11 +181,20 @@ impl User {
 
     /// Whether the user can create files in a directory; `None` if this process cannot find that out.
     pub(crate) fn can_write(&self, dir: &Path) -> Option<bool> {
+        self.has_access(dir, Access::WRITE_OK, "-w")
+    }
+
+    /// Whether the user can read a file; `None` if this process cannot find that out.
+    pub(crate) fn can_read(&self, file: &Path) -> Option<bool> {
+        self.has_access(file, Access::READ_OK, "-r")
+    }
+
+    fn has_access(&self, path: &Path, kind: Access, option: &str) -> Option<bool> {
         if geteuid().as_raw() == self.id {
-            return Some(access(dir, Access::WRITE_OK).is_ok());
+            return Some(access(path, kind).is_ok());
         }
         let can_test = self.passes_test("-x", Path::new("/"));
-        can_test.then(|| self.passes_test("-w", dir))
+        can_test.then(|| self.passes_test(option, path))
     }
 
     /// Fails if the user cannot enter a parent of `dir`.

@@ -15,6 +15,7 @@ use super::healing::{self, DurationOrOff, parse_duration_or_off};
 use super::offline::waiting_for;
 use super::{disks, show};
 use crate::CliResult;
+use crate::backup::warn_of_stopping_backups;
 use crate::names::id_of;
 use crate::terminal::admin::AdminArgs;
 use crate::terminal::output::{note, print_line};
@@ -251,7 +252,15 @@ async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientErr
 pub(crate) fn stage(admin: &AdminArgs, change: Change) -> CliResult {
     admin.with_node(async |mut node| {
         let change = with_ids(&mut node, change).await?;
-        stage_requests(admin, &mut node, &[ChangeRequest::Replicas(change)]).await
+        let leaving = match &change {
+            Change::Remove { node: old } | Change::Replace { old, .. } => Some(old.clone()),
+            Change::Assign { .. } | Change::Config { .. } => None,
+        };
+        stage_requests(admin, &mut node, &[ChangeRequest::Replicas(change)]).await?;
+        if let Some(old) = leaving {
+            warn_of_stopping_backups(&mut node, &old).await;
+        }
+        Ok(())
     })
 }
 

@@ -3,6 +3,7 @@
 //! Where a function takes `options`, they are the command-line options that select the queried node, and are appended to
 //! the commands that it suggests.
 
+mod backups;
 mod copies;
 mod disks;
 mod relays;
@@ -120,7 +121,7 @@ fn to_text(status: &admin::Status, options: &str) -> String {
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
-health   {health}{reason}{protection}{relayed}
+health   {health}{reason}{protection}{backups}{relayed}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{shares}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
@@ -138,6 +139,7 @@ uploads  {uploads}{webhooks}{upgrade}
         directory = status.data_dir,
         health = health(&status.overall),
         protection = status.protection.as_ref().map_or_else(String::new, protection),
+        backups = backups::lines(&status.backups, &names),
         relayed = relays::lines(&status.relayed_links, &names),
         migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),

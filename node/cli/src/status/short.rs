@@ -3,7 +3,7 @@
 use trellis_admin::{NodeRole, NodeStatus, NodeWork, Problem, ProblemCode, Status, free_for_blocks};
 use trellis_cluster::Job;
 
-use super::{own_role, protection, state, unassigned_nodes, verdict, work};
+use super::{backups, own_role, protection, state, unassigned_nodes, verdict, work};
 use crate::names::Names;
 use crate::terminal::output::{bytes, format_duration, short_id, table};
 
@@ -17,10 +17,11 @@ pub(super) fn to_text(status: &Status, options: &str) -> String {
     let rows = status.nodes.iter().filter(is_shown).map(|node| row(node, status));
     let listed = (status.overall.problems.iter()).map(|problem| with_duration(problem, status));
     format!(
-        "health   {verdict}{problems}{protection}{work}\n\n{nodes}{own_role}{unassigned}",
+        "health   {verdict}{problems}{protection}{backups}{work}\n\n{nodes}{own_role}{unassigned}",
         verdict = verdict(status.overall.state),
         problems = problems(&Vec::from_iter(listed)),
         protection = status.protection.as_ref().map_or_else(String::new, protection),
+        backups = backups::lines(&status.backups, &names),
         work = work::work(&copying(&status.work), &names),
         nodes = table(["NODE", "ZONE", "HOST", "STATE", "LATENCY", "FREE"], rows),
         own_role = own_role(status, options).map_or_else(String::new, |advice| format!("\nthis node {advice}")),

@@ -159,6 +159,12 @@ impl Profile {
         &self.secret
     }
 
+    /// The file of certificate authorities, if a connection to the store reads one.
+    pub fn ca_file(&self) -> Option<&Path> {
+        let uses_tls = self.s3_endpoint().is_https || self.k2v_endpoint.as_ref().is_some_and(|k2v| k2v.is_https);
+        self.ca_bundle.as_deref().filter(|_| uses_tls)
+    }
+
     /// Whether the profile has the address of a K2V server.
     pub fn has_k2v(&self) -> bool {
         self.k2v_endpoint.is_some()

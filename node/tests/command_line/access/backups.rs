@@ -1,5 +1,7 @@
 //! The keys and files with which `trellis backup` uses the node on its machine. `verification/guide` covers systemd.
 
+mod destinations;
+
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::PathBuf;
@@ -143,7 +145,7 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
     }
 
     node.backup(0, &format!("create cluster {repository}"));
-    assert_eq!(node.admin("backup list"), json!([]));
+    assert_eq!(node.admin("backup list")[0]["complete_as_of_ms"], Value::Null);
     let line = output.lines().find_map(|line| line.strip_prefix("0 2 * * * ")).unwrap();
     let mut cron = Command::new("/bin/sh");
     let run = cron

@@ -3,9 +3,12 @@
 //! The records are stored in the cluster, so every node reports them, wherever the command runs. A `trellis backup`
 //! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
 //! metrics then report too.
+//!
+//! A node of 0.5.0 ignores the optional fields of a record, and drops them if it records a run under that name.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use trellis_cluster::folder::NodeName;
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
@@ -16,18 +19,20 @@ use crate::status::context::AdminContext;
 /// The kind of the entries that store the records.
 const ENTRY_KIND: &str = "backup";
 const NAME_MAX_BYTES: usize = 64;
+/// The length to which a destination or a cause is shortened.
+const TEXT_MAX_CHARS: usize = 1000;
 /// Each backup is a label of a metric.
 const BACKUPS_MAX: usize = 256;
 /// The age that a daily backup reaches only after two failed runs. `deploy/monitoring/alerts.yaml` has the same default.
 const DEFAULT_MAX_AGE_S: u64 = 60 * 3600;
 
 /// The runs of one backup, and the limit on its age. All times are in milliseconds since the Unix epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backup"))]
 pub struct BackupReport {
     /// The name of the backup.
     pub name: String,
-    /// The start of the first run.
+    /// The start of the first run. The setup of a nightly backup counts as the start of a run.
     pub first_started_ms: u64,
     /// The start of the latest run, which may be in progress or have failed.
     pub last_started_ms: u64,
@@ -37,6 +42,14 @@ pub struct BackupReport {
     // The records that 0.4.0 and earlier versions stored lack this field.
     #[serde(default = "default_max_age_s")]
     pub max_age_s: u64,
+    /// The directory or the bucket that the backup writes to. Null if no run has reported it.
+    pub destination: Option<String>,
+    /// The ID of the node whose machine runs the backup. Null if it is unknown, or if the backup runs elsewhere.
+    pub node: Option<String>,
+    /// The end of the latest check. Null if there has been none.
+    pub checked_ms: Option<u64>,
+    /// For a failed command, the cause. For a backup, any damage that affects only older snapshots.
+    pub detail: Option<String>,
 }
 
 fn default_max_age_s() -> u64 {
@@ -44,11 +57,15 @@ fn default_max_age_s() -> u64 {
 }
 
 /// A report that a run has started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NewRun {
     /// The age in seconds at which the backup is reported as old, from one hour to ten years. The default is 60 hours.
     pub max_age_s: Option<u64>,
+    /// The directory or the bucket that the run writes to. The runs of another destination or node are then discarded.
+    pub destination: Option<String>,
+    /// The ID of the node whose machine runs the backup. It is ignored without a destination.
+    pub node: Option<String>,
 }
 
 impl NewRun {
@@ -92,7 +109,7 @@ pub enum MaintenanceTask {
 }
 
 /// The result of a command that maintains a repository.
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MaintenanceResult {
@@ -100,6 +117,8 @@ pub(crate) struct MaintenanceResult {
     task: MaintenanceTask,
     /// Whether it has succeeded. A failure is reported until the same command succeeds.
     succeeded: bool,
+    /// The cause of a failure. For a check that has succeeded, any damage that affects only older snapshots.
+    detail: Option<String>,
 }
 
 impl MaintenanceTask {
@@ -116,6 +135,11 @@ impl BackupReport {
     /// The name of the backup and of the command, if this records a failed command.
     pub fn failed_task(&self) -> Option<(&str, &str)> {
         self.name.split_once('.')
+    }
+
+    /// Whether the runs of this backup have reported this destination.
+    pub fn writes_to(&self, destination: &str) -> bool {
+        self.destination == Some(one_line(destination))
     }
 
     /// The time since the start of the latest complete run or, if there is none, of the first run.
@@ -136,6 +160,12 @@ pub fn check_backup_name(name: &str) -> Result<String, String> {
     }
 }
 
+/// Makes a client's text safe to print in a line of the status.
+fn one_line(text: &str) -> String {
+    let characters = text.chars().take(TEXT_MAX_CHARS);
+    characters.map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
 pub(crate) async fn list(context: &AdminContext) -> Result<Vec<BackupReport>, StoreError> {
     let entries = context.store().entries(ENTRY_KIND).await?;
     let backups = entries.iter().filter_map(|(_, text)| serde_json::from_slice(text).ok());
@@ -145,28 +175,43 @@ pub(crate) async fn list(context: &AdminContext) -> Result<Vec<BackupReport>, St
 pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Result<BackupReport, AdminError> {
     let invalid = |message| admin_error(StatusCode::BAD_REQUEST, message);
     check_backup_name(name).map_err(invalid)?;
-    let max_age_s = NewRun::parse(body)?.max_age_s.unwrap_or(DEFAULT_MAX_AGE_S);
-    NewRun::check_max_age(max_age_s).map_err(invalid)?;
+    let run = NewRun::parse(body)?;
+    run.max_age_s.map(NewRun::check_max_age).transpose().map_err(invalid)?;
+    if run.node.as_ref().is_some_and(|id| id.parse::<NodeName>().is_err()) {
+        return Err(invalid(
+            "`node` must be a complete ID, as `trellis node id` prints it".to_owned(),
+        ));
+    }
     let backups = list(context).await?;
     if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.name != name) {
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    record_start(context, name, max_age_s).await
+    update(context, name, |previous| {
+        Ok(started(name, previous, run, context.now_ms()))
+    })
+    .await
 }
 
-async fn record_start(context: &AdminContext, name: &str, max_age_s: u64) -> Result<BackupReport, AdminError> {
-    let now_ms = context.now_ms();
-    let record_start = |previous: Option<BackupReport>| {
-        Ok(BackupReport {
-            name: name.to_owned(),
-            first_started_ms: previous.as_ref().map_or(now_ms, |backup| backup.first_started_ms),
-            last_started_ms: now_ms,
-            complete_as_of_ms: previous.and_then(|backup| backup.complete_as_of_ms),
-            max_age_s,
-        })
+/// The record after the start of a run.
+fn started(name: &str, previous: Option<BackupReport>, run: NewRun, now_ms: u64) -> BackupReport {
+    // A snapshot at one destination is no evidence of a backup at another.
+    let is_same_backup = |backup: &BackupReport| match (&backup.destination, &run.destination) {
+        (Some(_), Some(destination)) => backup.writes_to(destination) && backup.node == run.node,
+        (None, _) | (_, None) => true,
     };
-    update(context, name, record_start).await
+    let mut backup = previous.filter(is_same_backup).unwrap_or_else(|| BackupReport {
+        name: name.to_owned(),
+        first_started_ms: now_ms,
+        ..BackupReport::default()
+    });
+    backup.last_started_ms = now_ms;
+    backup.max_age_s = run.max_age_s.unwrap_or(DEFAULT_MAX_AGE_S);
+    if let Some(destination) = run.destination {
+        backup.destination = Some(one_line(&destination));
+        backup.node = run.node;
+    }
+    backup
 }
 
 pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRun) -> Result<BackupReport, AdminError> {
@@ -185,10 +230,30 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
     let entry = context.store().entry(ENTRY_KIND, name).await?;
     entry.ok_or_else(|| not_found_error(name))?;
     let record_name = result.task.record_name(name);
-    match result.succeeded {
-        true => remove(context, &record_name).await.map(drop),
-        false => record_start(context, &record_name, DEFAULT_MAX_AGE_S).await.map(drop),
+    let detail = result.detail.as_deref().map(one_line);
+    let now_ms = context.now_ms();
+    if result.succeeded {
+        remove(context, &record_name).await?;
+    } else {
+        let record_failure = |previous| {
+            Ok(BackupReport {
+                detail: detail.clone(),
+                ..started(&record_name, previous, NewRun::default(), now_ms)
+            })
+        };
+        update(context, &record_name, record_failure).await?;
     }
+    if result.task == MaintenanceTask::Check {
+        let record_check = |previous: Option<BackupReport>| {
+            Ok(BackupReport {
+                checked_ms: Some(now_ms),
+                detail: detail.filter(|_| result.succeeded),
+                ..previous.ok_or_else(|| not_found_error(name))?
+            })
+        };
+        update(context, name, record_check).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn forget(context: &AdminContext, name: &str) -> Result<(), AdminError> {
@@ -261,10 +326,43 @@ mod tests {
                 first_started_ms: 10_000,
                 last_started_ms: 99_000,
                 complete_as_of_ms,
-                max_age_s: DEFAULT_MAX_AGE_S,
+                ..BackupReport::default()
             };
             backup.age_s(100_000)
         };
         assert_eq!([None, Some(70_000), Some(900_000)].map(age_s), [90, 30, 800]);
+    }
+
+    #[test]
+    fn complete_run_counts_only_for_its_destination_and_node() {
+        let run = |destination: Option<&str>, node: Option<&str>| NewRun {
+            max_age_s: None,
+            destination: destination.map(str::to_owned),
+            node: node.map(str::to_owned),
+        };
+        let completed = |run| BackupReport {
+            complete_as_of_ms: Some(1),
+            ..started("a", None, run, 1)
+        };
+        let next = |first, second| started("a", Some(completed(first)), second, 2);
+        let usb = || run(Some("/mnt/usb"), Some("home"));
+        for (first, second) in [(usb(), usb()), (run(None, None), usb()), (usb(), run(None, None))] {
+            let backup = next(first, second);
+            assert!(backup.writes_to("/mnt/usb"));
+            assert_eq!((backup.first_started_ms, backup.complete_as_of_ms), (1, Some(1)));
+        }
+        for other in [
+            run(Some("/mnt/other"), Some("home")),
+            run(Some("/mnt/usb"), Some("office")),
+        ] {
+            let backup = next(usb(), other);
+            assert_eq!((backup.first_started_ms, backup.complete_as_of_ms), (2, None));
+        }
+    }
+
+    #[test]
+    fn text_of_a_client_cannot_control_a_terminal() {
+        assert_eq!(one_line("é\n\u{1b}[2J"), "é  [2J");
+        assert_eq!(one_line(&"é".repeat(5000)).chars().count(), TEXT_MAX_CHARS);
     }
 }

@@ -15,8 +15,11 @@ import { bytes, duration, shortId, some } from "./text.js";
  * @typedef {{ id: string, told: "told" | "no-answer", disks: Disk[] }} NodeDisks
  * @typedef {{ state: "done" | "moving" } | { state: "copying", shares: number } | { state: "waiting", nodes: string[] }} Transition
  * @typedef {{ id: string, is_empty: boolean, summary: string }} FormerOwner
+ * @typedef {{ name: string, destination: string | null, node: string | null, complete_as_of_ms: number | null, checked_ms: number | null,
+ *   old_damage: string | null, errors: { task: string, failed_ms: number, cause: string | null }[] }} Backup
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],
  *   former_owners?: FormerOwner[],
+ *   backups: Backup[],
  *   health: { state: "well" | "unwell" },
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
  *     seconds_left: number | null, lacks: { id: string, away_seconds?: number | null }[] },

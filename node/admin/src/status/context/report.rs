@@ -142,8 +142,9 @@ impl AdminContext {
         if has_quorum && let Ok(Ok(backups)) = env.timeout(RECORDS_TIMEOUT, Box::pin(backups::list(self))).await {
             *self.inner.backups.lock() = Some(backups);
         }
+        let nodes = self.nodes();
         let backups = self.inner.backups.lock();
-        let problem = |backup: &BackupReport| protection::backup_problem(backup, self.now_ms());
+        let problem = |backup: &BackupReport| protection::backup_problem(backup, &nodes, self.now_ms());
         backups.iter().flatten().filter_map(problem).collect()
     }
 
@@ -314,6 +315,7 @@ pub(super) fn surveyed_status(
         shares: None,
         former_owners: Vec::new(),
         joining: Vec::new(),
+        backups: Vec::new(),
     }
 }
 

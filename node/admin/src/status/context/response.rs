@@ -8,6 +8,7 @@ use super::AdminContext;
 use super::report::Assembled;
 use crate::layout::join::joining_nodes;
 use crate::status::Status;
+use crate::status::backups::BackupStatus;
 use crate::status::peers::relays::relayed_links;
 
 /// The maximum age of the settings of automatic re-replication in a brief status.
@@ -33,6 +34,7 @@ impl AdminContext {
         let serving = self.serving_with(&assembled.votes).await.serving;
         let status = assembled.status;
         let joining = Box::pin(joining_nodes(self, &status.nodes)).await;
+        let backups = BackupStatus::of(self.inner.backups.lock().as_deref().unwrap_or_default());
         Status {
             links: self.links(),
             background_limit_bytes_per_s,
@@ -42,6 +44,7 @@ impl AdminContext {
             relayed_links: relayed_links(&self.relayed_links(), &status.nodes),
             former_owners,
             joining,
+            backups,
             ..status
         }
     }

@@ -144,7 +144,7 @@ codes! {
     CapacityExceeded = "capacity-exceeded", Warning, Warning, Cluster;
     /// A node keeps blocks that may be the last copies of objects that a forced layout has lost.
     BlocksRetained = "blocks-retained", Warning, Warning, Cluster;
-    /// No run of a recorded backup has completed within 24 hours of the first one.
+    /// A command of a recorded backup has failed, its node has left, or no run has completed within 24 hours of the first one.
     BackupFailing = "backup-failing", Warning, Warning, Cluster;
     /// The last complete run of a recorded backup is older than its maximum age, by default 60 hours.
     BackupOld = "backup-old", Warning, Warning, Cluster;

@@ -8,11 +8,12 @@ use trellis_spec::layout::Knowledge;
 
 use super::problem::{Problem, ProblemCode};
 use super::replicas::UNREADABLE_OBJECTS;
+use super::short_id;
 use crate::BackupReport;
 use crate::layout::Tolerance;
-use crate::status::Status;
 use crate::status::peers::votes::Votes;
 use crate::status::redundancy::completeness::Completeness;
+use crate::status::{NodeStatus, Status};
 
 /// The time allowed for the first complete run of a backup. `deploy/monitoring/alerts.yaml` has the same limit.
 const FIRST_BACKUP_MAX_HOURS: u64 = 24;
@@ -74,16 +75,29 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn backup_problem(backup: &BackupReport, now_ms: u64) -> Option<Problem> {
+pub(crate) fn backup_problem(backup: &BackupReport, nodes: &[NodeStatus], now_ms: u64) -> Option<Problem> {
     if let Some((name, task)) = backup.failed_task() {
         let noun = if task == "create" { "run" } else { task };
         let summary = format!("the last {noun} of backup {name} failed");
-        let action = format!(
-            "the output of that `trellis backup {task}` has the cause; this problem ends when a {noun} succeeds"
-        );
+        // The cause can name objects, so it is not part of the problem, which notifications send to other services.
+        let remedy = match task {
+            "check" => "a check finds the newest snapshot intact".to_owned(),
+            _ => format!("a {noun} succeeds"),
+        };
+        let action = format!("the backup's entry in the status has the cause; this problem ends when {remedy}");
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(&backup.name));
     }
     let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);
+    if let Some(node) = backup.departed_node(nodes) {
+        let summary = format!(
+            "backup {name} has stopped, because its node {} has left the cluster",
+            short_id(node)
+        );
+        let action = format!(
+            "run `trellis backup init REPOSITORY --nightly` on another node, or retire the backup with `trellis backup forget {name}`"
+        );
+        return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(name));
+    }
     let (code, summary) = match backup.complete_as_of_ms {
         None if hours >= FIRST_BACKUP_MAX_HOURS => (
             ProblemCode::BackupFailing,

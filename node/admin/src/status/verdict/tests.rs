@@ -276,8 +276,9 @@ fn backup_is_a_problem_although_failing_runs_keep_starting() {
             last_started_ms: now_ms,
             complete_as_of_ms,
             max_age_s,
+            ..crate::BackupReport::default()
         };
-        protection::backup_problem(&backup, now_ms).map(|problem| problem.code)
+        protection::backup_problem(&backup, &[], now_ms).map(|problem| problem.code)
     };
     let code = |complete_as_of_ms, hours| code_with_limit(complete_as_of_ms, hours, 60 * 3600);
     let weekly = |hours| code_with_limit(Some(0), hours, 192 * 3600);
@@ -285,6 +286,24 @@ fn backup_is_a_problem_although_failing_runs_keep_starting() {
     assert_eq!([code(None, 23), code(Some(0), 59)], [None; 2]);
     assert_eq!(code(None, 24), Some(ProblemCode::BackupFailing));
     assert_eq!(code(Some(0), 60), Some(ProblemCode::BackupOld));
+}
+
+#[test]
+fn backup_is_a_problem_as_soon_as_its_node_has_left() {
+    let backup = crate::BackupReport {
+        node: Some("b".to_owned()),
+        ..crate::BackupReport::default()
+    };
+    let has_stopped = |nodes: &[crate::NodeStatus]| protection::backup_problem(&backup, nodes, 0).is_some();
+    let mut nodes = healthy().nodes;
+    nodes[1].role = crate::NodeRole::None;
+    assert!(!has_stopped(&nodes), "a connected node needs no role");
+    nodes[1].state = LinkState::Lost;
+    assert!(has_stopped(&nodes));
+    nodes[1].role = crate::NodeRole::Storage;
+    assert!(!has_stopped(&nodes), "an offline member can return");
+    nodes.remove(1);
+    assert!(has_stopped(&nodes));
 }
 
 #[test]

@@ -1,19 +1,27 @@
 //! The line for a crontab that does what `deploy/trellis-snapshot.service` does.
 
-use std::io;
 use std::path::Path;
 
 use trellis_mirror::backup::Address;
 
 use super::{PRUNE_OPTIONS, SOURCE};
 use crate::backup::local::FILES;
+use crate::backup::private_file;
+use crate::joining::service::User;
+use crate::mirror::Failure;
 use crate::terminal::admin::{CONFIG_VARIABLE, DATA_VARIABLE};
 
 /// The entry point of the container image, which is next to its binary. The image has no cron.
 const ENTRY_POINT: &str = "start-trellis";
 
-/// Returns the line, and adds the instruction for it to `steps`.
-pub(super) fn line(address: &Address, steps: &mut Vec<String>) -> io::Result<String> {
+/// Creates the lock file of the backup `record`, adds an instruction to `steps`, and returns the line.
+pub(super) fn line(address: &Address, record: &str, user: User, steps: &mut Vec<String>) -> Result<String, Failure> {
+    // The user may be unable to create files in this directory.
+    let lock = FILES.directory.join(format!("backup-{record}.lock"));
+    if lock.symlink_metadata().is_err() {
+        private_file::create(&lock, "", user)?;
+    }
+    let lock = quoted(&lock);
     let binary = std::env::current_exe()?;
     let profiles = quoted(&FILES.profiles());
     let (instruction, setup, prefix) = if binary.with_file_name(ENTRY_POINT).exists() {
@@ -34,8 +42,8 @@ pub(super) fn line(address: &Address, steps: &mut Vec<String>) -> io::Result<Str
     let binary = quoted(&binary);
     let repository = quoted(Path::new(&address.to_string()));
     let arguments = format!("{repository} --key-file {}", quoted(&FILES.key_file()));
-    // The lock skips a night if the previous run is still copying.
-    let create = format!("flock -n {profiles} {binary} backup create {SOURCE} {arguments} --record snapshots --quiet");
+    // The lock skips a night if the previous run to this destination is still copying.
+    let create = format!("flock -n {lock} {binary} backup create {SOURCE} {arguments} --record {record} --quiet");
     let prune = format!("{binary} backup prune {arguments} {PRUNE_OPTIONS}");
     Ok(format!(
         "0 2 * * * {}",

@@ -1,4 +1,4 @@
-//! `trellis backup init --nightly`.
+//! `trellis backup init --nightly`, and `trellis backup stop`, which reverses it.
 //!
 //! The checks precede the changes as far as possible, and each change is skipped if an earlier run has made it. The schedule
 //! comes last, so it never starts with an incomplete setup.
@@ -6,19 +6,25 @@
 mod cron;
 mod directory;
 mod profiles;
+mod stop;
 mod timer;
+mod unit;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use trellis_admin::BackupReport;
 use trellis_env::{Env, secret_file};
 use trellis_mirror::Options;
 use trellis_mirror::backup::{Address, Destination, InitReport, Key, Repository};
 
+use super::destinations::Records;
 use super::init::summary;
+use super::keys::unused_name;
 use super::local::{self, FILES};
 use super::private_file::{self, PrivateFile};
+use super::record::destination_of;
 use crate::CliResult;
 use crate::joining::service::{User, resolve};
 use crate::mirror::Failure;
@@ -26,10 +32,13 @@ use crate::terminal::admin::AdminArgs;
 use crate::terminal::confirm::require_confirmation;
 use crate::terminal::output::{counted, quoted};
 use profiles::Profiles;
+pub(super) use stop::Stop;
 use timer::Timer;
+use unit::Unit;
 
-/// The profile of the cluster, and the options of a prune, as in `deploy/trellis-snapshot.service`.
+/// The profile of the cluster, the name of the first record, and the options of a prune, as in `deploy/trellis-snapshot.service`.
 const SOURCE: &str = "cluster";
+const RECORD: &str = "snapshots";
 const PRUNE_OPTIONS: &str = "--keep-daily 30 --keep-monthly 12";
 
 /// The result of the setup. It contains no secret.
@@ -77,8 +86,12 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
     if address.to_string().contains(char::is_control) {
         return Err("a schedule cannot name a repository with a control character; choose another name".into());
     }
-    let timer = Timer::find(address, user)?;
+    let records = Records::read(&mut local::connect().await?).await?;
+    let place = destination_of(address);
+    let record = select_record(&records, &place);
+    let timer = Timer::find(address, user, &record)?;
     let profiles = Profiles::read(address).await?;
+    profiles.check_files(user, timer.is_some())?;
     let key_file = FILES.key_file();
     let installed_key = PrivateFile::open(&key_file)?;
     let source_key = select_key(given_key, &key_file, installed_key.is_some())?;
@@ -90,6 +103,17 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
     let repository = Repository::open(destination, Key::read(source_key)?).await?;
     let has_snapshots = check_snapshots(&repository, is_scheduled || is_confirmed).await?;
 
+    // An existing schedule keeps its record, even if that has no destination yet.
+    let earlier_record = match &timer {
+        Some(timer) => timer.earlier_record(),
+        None => {
+            let recording = repository.recording().await.ok().flatten();
+            let own = recording.filter(|recording| profiles.has_source_key(&recording.access_key));
+            own.map(|recording| recording.name).filter(|name| name == RECORD)
+        }
+    };
+    let record = earlier_record.map_or(record, |stem| records.name_for(&stem, &place));
+
     let mut steps = vec![summary(address, &init, &key_file)];
     if let Address::Directory(path) = address {
         directory::give_to(path, user)?;
@@ -100,13 +124,18 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
         None => private_file::create(&key_file, &(secret_file::read_provided(source_key)? + "\n"), user)?,
     }
     let access_key = profiles.write(&endpoints, user, &mut steps, &mut init.notes).await?;
+    register(&records, &record, &place).await?;
+    for other in records.own().filter(|other| !other.writes_to(&place)) {
+        let destination = other.destination.as_deref().unwrap_or_default();
+        init.notes.push(format!("This node also backs up to {destination}."));
+    }
     let cron = match &timer {
         Some(timer) => {
             // Without snapshots, the first run has nothing to prune.
             timer.enable(!has_snapshots, &mut steps)?;
             None
         }
-        None => Some(cron::line(address, &mut steps)?),
+        None => Some(cron::line(address, &record, user, &mut steps)?),
     };
     Ok(Report {
         init,
@@ -115,6 +144,25 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
         cron,
         steps,
     })
+}
+
+/// The record that a destination has, or else a name that no other backup or unit uses.
+fn select_record(records: &Records, destination: &str) -> String {
+    let is_taken = |name: &str| records.get(name).is_some() || Unit::Instance(name.to_owned()).drop_in().exists();
+    match records.find(RECORD, destination) {
+        Some(record) => record.name.clone(),
+        None => unused_name(RECORD, is_taken),
+    }
+}
+
+/// Reserves the record. The status then shows the destination, and warns even if the schedule never starts.
+async fn register(records: &Records, name: &str, destination: &str) -> CliResult {
+    if records.own().all(|record| record.name != name) {
+        let run = records.new_run(destination, records.get(name).map(|record| record.max_age_s));
+        let route = format!("/v1/backups/{name}/start");
+        let _: BackupReport = local::connect().await?.post(&route, &run).await?;
+    }
+    Ok(())
 }
 
 /// The file that has or gets the repository's key. The schedule uses `installed`, which is never replaced.

@@ -1,5 +1,8 @@
 //! The profiles in the node's `backup.conf`.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use trellis_admin::{Client, Endpoints, KeySecret};
 use trellis_mirror::Profile;
 use trellis_mirror::backup::Address;
@@ -9,7 +12,8 @@ use super::SOURCE;
 use crate::backup::keys;
 use crate::backup::local::{self, FILES};
 use crate::backup::private_file::{self, PrivateFile};
-use crate::joining::service::User;
+use crate::joining::drop_in;
+use crate::joining::service::{User, resolve};
 use crate::mirror::Failure;
 use crate::terminal::output::quoted;
 
@@ -28,7 +32,8 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
-    /// Reads the file, and fails if it has a profile for the cluster that does not work.
+    /// Reads the file, and fails if it has a profile for the cluster that does not work, or another one for the provider
+    /// than the caller has.
     pub(super) async fn read(address: &Address) -> Result<Profiles, Failure> {
         let path = FILES.profiles();
         let file = PrivateFile::open(&path)?;
@@ -51,7 +56,10 @@ impl Profiles {
                 return Err(format!("the profile {SOURCE} is the source; give the provider another name").into());
             }
             Some(name) => match parse(name)? {
-                Some(provider) => (Some(provider), false),
+                Some(stored) => {
+                    require_same(&local::load_profile(name)?, &stored, &path)?;
+                    (Some(stored), false)
+                }
                 None => (Some(Profile::load(name)?), true),
             },
         };
@@ -61,6 +69,40 @@ impl Profiles {
             provider,
             needs_provider,
         })
+    }
+
+    /// Whether the profile of the cluster has this access key.
+    pub(super) fn has_source_key(&self, id: &str) -> bool {
+        self.source.as_ref().is_some_and(|source| source.access_key == id)
+    }
+
+    /// Fails if the schedule, which runs as `user`, could not read a file that a profile names.
+    pub(super) fn check_files(&self, user: User, is_sandboxed: bool) -> Result<(), Failure> {
+        for (profile, is_new) in [(&self.source, false), (&self.provider, self.needs_provider)] {
+            let Some(profile) = profile else { continue };
+            let Some(file) = profile.ca_file() else { continue };
+            // A new profile is stored with the absolute path.
+            let file = if is_new {
+                std::path::absolute(file)?
+            } else {
+                file.to_owned()
+            };
+            if let Some(reason) = why_unreadable(&file, user, is_sandboxed) {
+                let place = match is_new {
+                    true => String::new(),
+                    false => format!(" in {}", quoted(&FILES.profiles())),
+                };
+                return Err(format!(
+                    "the nightly backup cannot read {}, because {reason}; copy the file to {} with mode 644, and name the \
+                     copy as ca_bundle of the profile {}{place}",
+                    quoted(&file),
+                    quoted(&FILES.directory),
+                    profile.name
+                )
+                .into());
+            }
+        }
+        Ok(())
     }
 
     /// Adds the missing profiles, and gives the file to `user`. Returns the ID of the cluster's key.
@@ -133,6 +175,38 @@ impl Profiles {
             Some(file) => private_file::replace(&FILES.profiles(), &format!("{}\n{addition}", file.text), user),
             None => private_file::create(&FILES.profiles(), &addition, user),
         }
+    }
+}
+
+/// Fails if the schedule would use another store or key than the caller expects. The message contains no secret.
+fn require_same(given: &Profile, stored: &Profile, path: &Path) -> Result<(), String> {
+    let sections = [given, stored].map(Profile::to_section);
+    let [given_lines, stored_lines] = sections.each_ref().map(|text| BTreeSet::from_iter(text.lines()));
+    let differing = given_lines.symmetric_difference(&stored_lines);
+    let settings = BTreeSet::from_iter(differing.filter_map(|line| line.split_whitespace().next()));
+    if settings.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the nightly backup uses the profile {name} in {}, which differs from yours in {}; to change it for all of this \
+         node's backups, remove the section [profile {name}] from that file, and repeat this command; to add a destination, \
+         give your profile another name",
+        quoted(path),
+        Vec::from_iter(settings).join(", "),
+        name = stored.name
+    ))
+}
+
+fn why_unreadable(file: &Path, user: User, is_sandboxed: bool) -> Option<&'static str> {
+    let is_hidden = |path: &Path| drop_in::check_path(path).is_err() || drop_in::is_temporary(path);
+    if file.is_relative() {
+        Some("the path is relative")
+    } else if is_sandboxed && (is_hidden(file) || is_hidden(&resolve(file))) {
+        Some("the service's sandbox hides home and temporary directories, and the path must not contain `..`")
+    } else if user.can_read(file) == Some(false) {
+        Some("it is missing, or the node's user has no permission")
+    } else {
+        None
     }
 }
 

@@ -3,7 +3,7 @@
 import { describeContent } from "../counts.js";
 import { amount, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
 import { admin, now } from "../session.js";
-import { bytes, date, duration, percent, sentence, some } from "../text.js";
+import { bytes, date, duration, percent, sentence, shortId, some } from "../text.js";
 import { html, Live, Meter, Names, useLoad } from "../ui.js";
 import { TrafficCharts } from "./traffic.js";
 import { ZoneMap } from "./zones.js";
@@ -18,7 +18,6 @@ import { ZoneMap } from "./zones.js";
 const USAGE_POLL_SECONDS = 30;
 const TRAFFIC_POLL_SECONDS = 10;
 const LOSSES_POLL_SECONDS = 60;
-const BACKUPS_POLL_SECONDS = 60;
 
 /** The totals of all buckets, or null if the usage of any bucket is unknown. @returns {Promise<Usage | null>} */
 async function loadUsage() {
@@ -56,7 +55,7 @@ export function Overview({ status }) {
             <${Nodes} status=${status.value} layout=${layout.value} />
           </div>
           <${Conversion} status=${status.value} />
-          ${status.value.overall.state !== "unavailable" && html`<${Backups} />`}
+          <${Backups} status=${status.value} />
           <h2 class="section">Traffic <span class="hint">of the cluster in the last hour</span></h2>
           ${traffic.value && html`<${TrafficCharts} traffic=${traffic.value} nodes=${status.value.nodes} />`}`
       }
@@ -64,25 +63,30 @@ export function Overview({ status }) {
   `;
 }
 
-/** The last complete run of each recorded backup. The verdict reports that there is none. */
-function Backups() {
-  /** @type {{ name: string, last_started_ms: number, complete_as_of_ms: number | null }[] | null} */
-  const backups = useLoad(() => admin("GET", "/v1/backups"), [], BACKUPS_POLL_SECONDS).value;
+/** A card for each destination of backups. The verdict reports that there is none. @param {{ status: Status }} props */
+function Backups({ status: { backups, nodes } }) {
   if (!backups?.length) return null;
-  const age = (/** @type {number} */ ms) => duration(Math.max(0, Math.round((now() - ms) / 1000)));
-  // A name such as `snapshots.prune` stands for a failed command.
-  const outcome = (/** @type {string} */ name) => (name.includes(".") ? "Failed" : "Not completed");
+  const age = (/** @type {number} */ ms) => `${duration(Math.max(0, Math.round((now() - ms) / 1000)))} ago`;
+  const nodeName = (/** @type {string} */ id) => nodes.find((node) => node.id === id)?.name || shortId(id);
   return html`<h2 class="section">Last backup</h2>
     <div class="cards quarters">
       ${backups.map(
-        ({ name, last_started_ms: started, complete_as_of_ms: complete }) => html`<section class="card" key=${name}>
-          <h3>${name}</h3>
-          <p class="figure">${complete === null ? outcome(name) : `${age(complete)} ago`}</p>
-          <p class="hint">
-            ${complete !== null && `Contains the data written before ${date(complete)}.`}
-            ${started !== complete && ` The run of ${date(started)} is in progress or has failed.`}
-          </p>
-        </section>`,
+        ({ name, destination, node, complete_as_of_ms: complete, checked_ms: checked, old_damage: damage, errors }) =>
+          html`<section class="card backup" key=${name}>
+            <h3>${name}</h3>
+            <p class="figure">${complete === null ? "Never" : age(complete)}</p>
+            ${destination && html`<p class="hint"><code>${destination}</code>${node && `, written by node ${nodeName(node)}`}</p>`}
+            <p class="hint">
+              ${complete !== null && `Contains the data written before ${date(complete)}. `}
+              Last check: ${checked === null ? "never" : age(checked)}.
+            </p>
+            ${errors.map(
+              ({ task, failed_ms: failed, cause }) => html`<p class="hint" key=${task}>
+                <span class="tag warning">${task} failed</span> ${date(failed)}${cause && `: ${cause}`}
+              </p>`,
+            )}
+            ${damage && html`<p class="hint">Note: ${damage}</p>`}
+          </section>`,
       )}
     </div>`;
 }
