@@ -26,7 +26,7 @@ pub(crate) const PURGE_WATERMARKS: u8 = b'f';
 /// The tables of block references, and of the marks on blocks whose last reference was removed. Both are always stored
 /// under layout version 1, regardless of when the node entered the partition.
 pub(crate) const REFERENCES: u8 = b'r';
-const MARKS: u8 = b'm';
+pub(crate) const MARKS: u8 = b'm';
 const BLOCK_TABLES_VERSION: LayoutVersion = LayoutVersion(1);
 /// The prefixes of the records of the layouts, and of the oldest active layout of each partition.
 pub(crate) const LAYOUT_CONTENTS: &[u8] = b"lc";
@@ -62,6 +62,12 @@ pub(crate) fn reference(partition: Partition, block: BlockName, version: Version
 /// The key of the mark of a block that has no reference left.
 pub(crate) fn mark(partition: Partition, block: BlockName) -> Vec<u8> {
     physical(MARKS, partition, BLOCK_TABLES_VERSION, &block.0)
+}
+
+/// The range of the keys of a partition in one table.
+pub(crate) fn partition_range(table: u8, partition: Partition) -> (Vec<u8>, Vec<u8>) {
+    let bound = |entered| physical(table, partition, LayoutVersion(entered), &[]);
+    (bound(0), bound(u64::MAX))
 }
 
 /// The key of the K2V value with this dot, in the item of the value `key`. Neither key has the physical prefix.

@@ -9,8 +9,8 @@
 //! 2. In the *progress phase*, only one node is still faulty. The others must complete writes, shard moves and layout
 //!    changes.
 //! 3. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
-//!    same value through every node, even while any one node is down. Finally, a cluster that reports itself as healthy
-//!    must survive the failures that it states.
+//!    same value through every node, even while any one node is down. A cluster that reports itself as healthy must
+//!    survive the failures that it states. Finally, every unused file must disappear.
 //!
 //! Some profiles replace these phases with their own course. In all of them, one check covers every removal of data,
 //! and others compare the status with the disks. The checkers in [`crate::history`] validate the recorded responses.
@@ -26,6 +26,7 @@ mod busy;
 mod checks;
 mod clients;
 mod cluster;
+mod collection;
 mod config;
 mod dates;
 mod disasters;
@@ -70,6 +71,7 @@ use crate::k2v::nanos;
 use checks::status::StatusPause;
 use checks::{progress, tolerance};
 use cluster::SimulatedCluster;
+use collection::Retention;
 use config::forced::Choice;
 use config::params::Params;
 use config::profile::Pace;
@@ -147,6 +149,7 @@ pub(crate) struct World {
     ledger: Ledger,
     counters: Counters,
     status_pause: StatusPause,
+    retention: Retention,
 }
 
 /// The records that remain available if a run aborts.
@@ -234,6 +237,7 @@ async fn run_phases(world: &World, workloads: &Workloads, seed: u64) {
         Box::pin(workloads.verify()).await;
         relays::count_events(world);
         Box::pin(tolerance::verify(world, seed)).await;
+        Box::pin(collection::run(world)).await;
     }
 }
 
@@ -318,6 +322,7 @@ impl World {
             ledger: Ledger::default(),
             counters,
             status_pause: StatusPause::default(),
+            retention: Retention::default(),
         }
     }
 

@@ -16,7 +16,8 @@ use super::cluster::SecretFiles;
 
 /// A node, and the state that survives its restarts.
 pub(super) struct Slot {
-    pub(super) limits: Limits,
+    /// The limits for the next start.
+    pub(super) limits: Mutex<Limits>,
     /// The disks that the node reports to its peers.
     pub(super) disk_reports: Arc<Mutex<Vec<DiskReport>>>,
     machine: Mutex<Machine>,
@@ -59,7 +60,7 @@ impl Slot {
             blocks: None,
         };
         Slot {
-            limits,
+            limits: Mutex::new(limits),
             disk_reports: Arc::default(),
             machine: Mutex::new(Machine::new(member)),
             process: Mutex::new(process),

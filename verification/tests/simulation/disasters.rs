@@ -70,7 +70,7 @@ fn dead_version_does_not_release_the_block_of_a_renamed_object() {
     );
     Runs::forced([&options])
         .assert_pass_with(&["disasters: an object was renamed", "disasters: a version was deleted"]);
-    Runs::forced([&options]).assert_bug_detected("dead-version-releases-block", &["which the owners' rows name"]);
+    Runs::forced([&options]).assert_bug_detected("former-owner-trusts-mark", &["which the owners' rows name"]);
 }
 
 /// The new node has no rows when its sources die. The node that it has replaced then returns, and gets a role again.
@@ -81,7 +81,7 @@ fn lost_row_does_not_release_the_block_of_a_former_owner() {
          prompt-collection=true readmission=true"
     );
     Runs::forced([&options]).assert_pass_with(&["operator: a former member was readmitted"]);
-    Runs::forced([&options]).assert_bug_detected("dead-version-releases-block", &["when a layout was forced"]);
+    Runs::forced([&options]).assert_bug_detected("force-retains-nothing", &["when a layout was forced"]);
 }
 
 #[test]

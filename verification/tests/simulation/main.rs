@@ -9,6 +9,7 @@
 
 mod busy;
 mod clusters;
+mod collection;
 mod dates_and_snapshots;
 mod disasters;
 mod features;

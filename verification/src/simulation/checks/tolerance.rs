@@ -1,5 +1,5 @@
 //! Checks that a cluster which has been healthy for a while has the tolerance that it states. The verdict and the
-//! tolerance come from the evaluation behind `trellis status`. This is the last step of a run, and leaves nodes down.
+//! tolerance come from the evaluation behind `trellis status`. The check leaves nodes down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

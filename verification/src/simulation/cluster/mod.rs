@@ -129,8 +129,8 @@ impl SimulatedCluster {
     ) -> Self {
         let mut cluster = Self::stopped(simulation, params, journal, &Counters::default(), first_layout);
         cluster.interceptor = Some(interceptor.clone());
-        for (slot, limits) in cluster.slots.iter_mut().zip(limits) {
-            slot.limits = limits;
+        for (slot, limits) in cluster.slots.iter().zip(limits) {
+            *slot.limits.lock() = limits;
         }
         (0..params.nodes).for_each(|index| cluster.start(index));
         cluster
@@ -324,6 +324,7 @@ impl SimulatedCluster {
         let env = node.env();
         let (rows, open_report) = self.open_rows(index, &env);
         let blocks = self.open_blocks(index, &env);
+        let limits = slot.limits.lock().clone();
         let parts = NodeParts {
             id: self.id(index),
             key: self.peer(index),
@@ -332,7 +333,7 @@ impl SimulatedCluster {
             opened: open_report,
             blocks: blocks.clone(),
             peer_logs: slot.machine().peer_logs,
-            limits: slot.limits.clone(),
+            limits,
         };
         self.outages.begin(Impairment::Start(index));
         self.end_impairment(Impairment::Start(index));
@@ -374,6 +375,15 @@ impl SimulatedCluster {
             blocks: Some(blocks),
         };
         self.introduce_nodes();
+    }
+
+    /// Restarts all nodes with another grace period for their garbage collectors.
+    pub(crate) fn restart_with_grace(&self, grace_ms: u64) {
+        for (index, slot) in self.slots.iter().enumerate() {
+            slot.limits.lock().gc_grace_ms = grace_ms;
+            slot.limits.lock().gc_grace_full_ms = grace_ms;
+            self.start(index);
+        }
     }
 
     /// Stands in for peer discovery: gives every running node the current identity of every other node.

@@ -123,7 +123,7 @@ impl SimulatedCluster {
             opened,
             blocks: Arc::new(MemoryBlocks::open(&machine.blocks, env.clone(), BLOCK_WRITE_TIME)),
             peer_logs: machine.peer_logs.clone(),
-            limits: self.slots[0].limits.clone(),
+            limits: self.slots[0].limits.lock().clone(),
         };
         let attach = |service: ReplicaService| (self.network.attach(&node, key, Arc::new(service)), ());
         let builder = NodeBuilder::open(&env, parts).ok()?;

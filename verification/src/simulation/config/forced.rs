@@ -91,6 +91,14 @@ pub(crate) enum Choice {
     OperatorRepairs,
     /// Whether the run has a progress phase.
     ProgressPhase,
+    /// Whether the run ends with the check that all unused files disappear.
+    Collection,
+    /// The time allowed for that.
+    CollectionTimeoutMs,
+    /// Whether objects are renamed before that check, while a node is off.
+    Renames,
+    /// Whether a single node runs on older rows before that check.
+    OlderRows,
     /// Whether Object Lock and K2V are set up before the faults.
     EarlySetup,
     /// Whether a request for a version names the null version.
@@ -188,7 +196,7 @@ pub(crate) enum Choice {
     BucketCoded,
     /// The number of disasters in a run.
     Disasters,
-    /// A disaster: death, retirement, majority, interruption, restore, rebuild or unmount.
+    /// A disaster: death, retirement, majority, interruption, expansion, restore, rebuild or unmount.
     Disaster,
     /// A client's request in a run with disasters: write, read, copy, rename, delete or delete-version.
     DisasterRequest,
@@ -276,6 +284,7 @@ impl Choice {
             | Choice::BurstDelayMs
             | Choice::LayoutGapMs
             | Choice::LastingTimeoutMs
+            | Choice::CollectionTimeoutMs
             | Choice::CopyTimeMs
             | Choice::Uplink => parse::<NonZeroU32>(text).map(drop),
             Choice::CrashAll
@@ -287,6 +296,9 @@ impl Choice {
             | Choice::RivalLayout
             | Choice::OperatorRepairs
             | Choice::ProgressPhase
+            | Choice::Collection
+            | Choice::Renames
+            | Choice::OlderRows
             | Choice::EarlySetup
             | Choice::VersionsWorkload
             | Choice::ReadsWorkload

@@ -20,11 +20,11 @@ pub(super) fn replace(world: &World, node: usize) {
     world.counters.count("disasters: a block disk was replaced");
 }
 
-pub(super) fn slow_down_transfers(world: &World) {
+pub(crate) fn slow_down_transfers(world: &World) {
     limit_bandwidth(world, SLOW_BYTES_PER_S);
 }
 
-pub(super) fn lift_bandwidth_limits(world: &World) {
+pub(crate) fn lift_bandwidth_limits(world: &World) {
     limit_bandwidth(world, 0);
 }
 

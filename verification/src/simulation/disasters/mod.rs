@@ -5,7 +5,7 @@
 //! advice, every migration must finish, and nothing may be destroyed that could be recovered.
 
 mod damage;
-mod disks;
+pub(super) mod disks;
 mod workload;
 
 use std::time::Duration;
@@ -14,13 +14,13 @@ use serde::Deserialize;
 use trellis_cluster::Limits;
 use trellis_spec::quorum::majority;
 
-use super::World;
 use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
 use super::config::sim::SimHandle;
 use super::faults::inject::cut_off;
 use super::faults::relayout::newest_layout;
 use super::operator::Operator;
+use super::{World, collection};
 use workload::Workload;
 
 pub(crate) use damage::Destruction;
@@ -53,6 +53,9 @@ pub(crate) enum Disaster {
     /// A node dies, and is replaced. Half of the nodes or more then die before the new one has all its data, and a
     /// layout is forced.
     Interruption,
+    /// A node is added, and the others hand partitions over to it. Half of the nodes or more then die, including the new
+    /// one, and the forced layout gives those partitions back.
+    Expansion,
     /// Most nodes are restored from backups of different moments, and are adopted.
     Restore,
     /// The block disk of a node is replaced, and is rebuilt under a bandwidth limit.
@@ -135,7 +138,14 @@ pub(super) async fn run(world: &World) {
             world.journal.fail(problem);
         }
         if !world.journal.failures().is_empty() {
-            break;
+            return;
+        }
+    }
+    // Deleted objects must free their space, whichever layouts were forced.
+    if world.sim.decide(Choice::Collection, 100) {
+        Box::pin(run.workload.delete_objects()).await;
+        if let Err(problem) = Box::pin(collection::verify_progress(world)).await {
+            world.journal.fail(problem);
         }
     }
 }
@@ -143,7 +153,7 @@ pub(super) async fn run(world: &World) {
 impl Disasters<'_> {
     /// Runs one disaster and its recovery.
     async fn strike(&mut self) -> Result<(), String> {
-        use Disaster::{Death, Interruption, Majority, Rebuild, Restore, Retirement, Unmount};
+        use Disaster::{Death, Expansion, Interruption, Majority, Rebuild, Restore, Retirement, Unmount};
         let (world, sim) = (self.world, &self.world.sim);
         let disaster = sim.choose(
             Choice::Disaster,
@@ -153,6 +163,7 @@ impl Disasters<'_> {
                 Retirement,
                 Majority,
                 Interruption,
+                Expansion,
                 Restore,
                 Rebuild,
                 Unmount,
@@ -160,11 +171,15 @@ impl Disasters<'_> {
         );
         let phase = *sim.pick(&[Phase::Before, Phase::During, Phase::After]);
         let phase = sim.choose(Choice::DestructionPhase, phase);
+        let added = match disaster {
+            Expansion => self.expand().await?,
+            Death | Retirement | Majority | Interruption | Restore | Rebuild | Unmount => None,
+        };
         let mut victims = self.operator.members();
-        victims.sort_by_cached_key(|_| sim.below(1000));
+        victims.sort_by_cached_key(|node| (Some(*node) != added, sim.below(1000)));
         victims.truncate(match disaster {
             Death | Retirement | Rebuild | Unmount => 1,
-            Majority => victims.len().div_ceil(2),
+            Majority | Expansion => victims.len().div_ceil(2),
             Interruption => 1 + victims.len().div_ceil(2),
             Restore => majority(victims.len()),
         });
@@ -173,7 +188,7 @@ impl Disasters<'_> {
 
         self.write_while_a_node_lags().await;
         let dead = match disaster {
-            Death | Majority => self.kill(&victims),
+            Death | Majority | Expansion => self.kill(&victims),
             Interruption => self.interrupt_replacement(&victims).await?,
             Retirement => Vec::new(),
             Restore => {
@@ -203,7 +218,7 @@ impl Disasters<'_> {
         match disaster {
             Death => self.operator.follow_node_advice().await?,
             Retirement => self.operator.replace(&victims).await?,
-            Majority => self.operator.force(&victims).await?,
+            Majority | Expansion => self.operator.force(&victims).await?,
             Interruption => self.operator.force(&victims[..1]).await?,
             Restore => self.operator.adopt().await?,
             Rebuild | Unmount => sim.sleep(2 * CLEANUP_TIME).await,
@@ -245,6 +260,17 @@ impl Disasters<'_> {
         Box::pin(self.operator.finish_migration()).await?;
         self.operator.restore_size(&[]).await?;
         Box::pin(self.operator.finish_migration()).await
+    }
+
+    /// Adds a node, unless all machines are in use, and waits until the others have handed their data over to it.
+    async fn expand(&self) -> Result<Option<usize>, String> {
+        if self.operator.members().len() == self.world.cluster.len() {
+            return Ok(None);
+        }
+        let added = self.operator.expand().await?;
+        Box::pin(self.operator.finish_migration()).await?;
+        Box::pin(collection::await_handovers(self.world)).await;
+        Ok(Some(added))
     }
 
     /// Kills the first victim, replaces it, and kills the others during the migration. Returns their fates.

@@ -134,6 +134,15 @@ impl<'a> Workload<'a> {
         stream::iter(keys).for_each_concurrent(CLIENTS, request).await;
     }
 
+    /// Tries to delete half of the keys or all of them, with all their versions.
+    pub(super) async fn delete_objects(&self) {
+        let world = self.world;
+        let percent = *world.sim.pick(&[50, 100, 100]);
+        for tracked in self.keys.iter().filter(|_| world.sim.percent(percent)) {
+            _ = send(world, world.running_node(), |store| tracked.key.clone().remove(store)).await;
+        }
+    }
+
     pub(super) async fn read_all(&self) {
         (stream::iter(&self.keys).for_each_concurrent(None, |key| key.read(self.world))).await;
     }

@@ -6,12 +6,11 @@
 use trellis_cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::flaw::Sound;
-use trellis_spec::layout::{Layout, LayoutVersion, Partition, retains_permanently};
+use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{Address, Block, BlockName, BlockReference, BucketId, Placement, Row, RowKey, VersionId};
+use trellis_spec::row::{Address, Block, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
-use trellis_storage::fragment::common_prefix;
 
 use super::disks::{ballot_of, cell, cells, layout_state};
 use crate::simulation::{Feature, World};
@@ -125,32 +124,6 @@ pub(crate) fn are_rows_retained(world: &World, node: usize, partition: Partition
         has_reentered && damaged_partitions(knowledge, entered).contains(&partition)
     });
     is_earlier_tenure_retained || is_retained(world, node, partition)
-}
-
-/// Like [`is_retained`], for a block or a fragment. A former owner that becomes an owner again keeps the blocks from before the force.
-pub(crate) fn is_block_retained(world: &World, node: usize, block: &BlockName) -> bool {
-    let partition = world.cluster.first_layout().block_partition_of(&block.0);
-    is_retained(world, node, partition) || has_retained_reference(world, node, partition, *block) == Some(true)
-}
-
-fn has_retained_reference(world: &World, node: usize, partition: Partition, block: BlockName) -> Option<bool> {
-    let state = layout_state(world, node)?;
-    if !retains_permanently(&state.peer.knowledge, state.peer.me, partition) {
-        return Some(false);
-    }
-    let (_, coordinator) = world.cluster.coordinator(node)?;
-    // The name of a fragment has only a prefix in common with that of its block.
-    let prefix = common_prefix(&block);
-    let [from, to] = [0, u8::MAX].map(|byte| {
-        let mut bound = BlockName([byte; 32]);
-        bound.0[..prefix.len()].copy_from_slice(prefix);
-        stored::reference(partition, bound, VersionId([byte; 16]))
-    });
-    let rows = world.cluster.row_store(node)?.scan(&from, &to, usize::MAX).ok()?.value;
-    let mut references = rows
-        .iter()
-        .filter_map(|(_, value)| decode::<BlockReference>(value).ok());
-    Some(references.any(|reference| coordinator.recovery.predates_force(reference.until)))
 }
 
 fn live(cell: &Cell<Row>) -> Option<&Row> {

@@ -160,7 +160,7 @@ impl Key {
 
     /// Reads the current value and each version. A wrong response fails the run. Returns an error if intact data is
     /// unavailable.
-    pub(super) async fn read(&self, world: &World, node: usize) -> Result<(), String> {
+    pub(crate) async fn read(&self, world: &World, node: usize) -> Result<(), String> {
         let last = self.writes.last().map(|write| &write.body);
         let versions = (self.writes.iter()).filter_map(|write| Some((Some(write.version.clone()?), Some(&write.body))));
         for (version, expected) in [(None, last)].into_iter().chain(versions) {

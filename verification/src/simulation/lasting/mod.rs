@@ -17,13 +17,13 @@ use std::time::Duration;
 use trellis_spec::row::{BucketId, Placement};
 use trellis_storage::WriteAdmission;
 
-use super::World;
 use super::checks::redundancy;
 use super::config::forced::Choice;
 use super::faults::relayout::{self, newest_layout};
 use super::inspection::disks::nodes_of;
 use super::operator::eventually;
 use super::shares::{self, convergence};
+use super::{World, collection};
 use keys::Key;
 use plan::BLOCK_BYTES;
 use workload::Workload;
@@ -341,6 +341,9 @@ impl<'a> Lasting<'a> {
             self.log("the operator waits for full redundancy".to_owned());
             self.request_scrubs();
             redundancy::verify(world).await;
+        }
+        if world.sim.decide(Choice::Collection, 100) {
+            Box::pin(collection::verify_progress(world)).await?;
         }
         Ok(())
     }

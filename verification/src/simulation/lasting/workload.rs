@@ -174,7 +174,11 @@ impl<'a> Workload<'a> {
 }
 
 pub(crate) async fn create_bucket(world: &World, kind: Kind) -> Result<BucketInfo, String> {
-    let name = BucketName::parse(&format!("{kind:?}").to_lowercase()).expect("the name is valid");
+    create_named_bucket(world, kind, &format!("{kind:?}").to_lowercase()).await
+}
+
+pub(crate) async fn create_named_bucket(world: &World, kind: Kind, name: &str) -> Result<BucketInfo, String> {
+    let name = BucketName::parse(name).expect("the name is valid");
     let create = |store: ClusterStore| async move {
         let bucket = store.create_bucket(&origin(), &name, None).await?;
         if kind.has_versions() {

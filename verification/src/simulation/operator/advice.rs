@@ -13,6 +13,8 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::DeleteObject;
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version;
 use trellis_storage::{BlockName, Blocks, MemoryBlocks, fragment};
 use trellis_store::ClusterStore;
 
@@ -114,13 +116,26 @@ impl Operator<'_> {
         Some(())
     }
 
-    /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node.
+    /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node. The run fails if the
+    /// cluster can still recover one of them.
     pub(super) async fn delete_corrupt_objects(self) -> Option<()> {
-        for row in self.losses().await?.corrupt.iter().filter(|row| row.is_confirmed) {
-            if let Some(key) = &row.key {
-                self.world.counters.count("advice: a corrupt object was deleted");
-                self.delete(row.bucket.as_deref(), key, row.version_id.as_deref()).await;
+        let (world, cluster) = (self.world, &self.world.cluster);
+        let report = self.losses().await?;
+        let confirmed = report.corrupt.iter().filter(|row| row.is_confirmed);
+        let objects = Vec::from_iter(confirmed.filter_map(|row| Some((row, row.key.as_ref()?))));
+        let running = BTreeSet::from_iter(self.serving_nodes().into_iter().map(|node| cluster.id(node)));
+        for (row, key) in &objects {
+            let id = parse_version(row.version_id.as_deref());
+            if let Some(version) = cluster.removals().recoverable_version(key, id, &running) {
+                let failure =
+                    format!("the operator is advised to delete a corrupt object that is recoverable: {version}");
+                world.journal.fail(failure);
+                return None;
             }
+        }
+        for (row, key) in objects {
+            world.counters.count("advice: a corrupt object was deleted");
+            self.delete(row.bucket.as_deref(), key, row.version_id.as_deref()).await;
         }
         Some(())
     }
@@ -247,4 +262,13 @@ impl Operator<'_> {
         }
         Some(())
     }
+}
+
+/// The version that a report names. It omits the ID of the null version.
+fn parse_version(id: Option<&str>) -> version::VersionId {
+    let Some(id) = id else {
+        return version::VersionId::Null;
+    };
+    let number = u128::from_str_radix(id, 16).expect("the ID of a version is a stamp in hexadecimal");
+    version::VersionId::Stamped(Stamp::new((number >> 64) as u64, number as u64))
 }

@@ -93,6 +93,14 @@ impl Operator<'_> {
         Ok(())
     }
 
+    /// Adds one node, which takes over some partitions from the others, and returns it.
+    pub(in crate::simulation) async fn expand(self) -> Result<usize, String> {
+        let nodes = self.filled_to(self.members().len() + 1, &[]);
+        self.apply(|knowledge| self.draft_for(knowledge, &nodes, None)).await?;
+        self.world.counters.count("operator: a node was added");
+        Ok(nodes[nodes.len() - 1])
+    }
+
     /// Adds nodes until the cluster has its original size.
     pub(in crate::simulation) async fn restore_size(self, kept: &[usize]) -> Result<(), String> {
         if self.members().len() >= self.world.params.first_members() {
@@ -187,9 +195,14 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// The members without the `old` ones, and as many new nodes as restore the original size. If no unused machine is
-    /// left, a new one takes the index of a former member, preferably not of an `old` one.
+    /// The members without the `old` ones, and as many new nodes as restore the original size.
     fn with_new_nodes(self, old: &[usize]) -> Vec<usize> {
+        self.filled_to(self.world.params.first_members(), old)
+    }
+
+    /// The members without the `old` ones, followed by new nodes up to this size. If no unused machine is left, a new one
+    /// takes the index of a former member, preferably not of an `old` one.
+    fn filled_to(self, size: usize, old: &[usize]) -> Vec<usize> {
         let cluster = &self.world.cluster;
         let (_, knowledge) = self.console();
         let mut nodes = self.members();
@@ -200,7 +213,7 @@ impl Operator<'_> {
         };
         let mut others = Vec::from_iter((0..cluster.len()).filter(|node| !nodes.contains(node)));
         others.sort_by_key(|node| (is_used(*node), old.contains(node)));
-        others.truncate(self.world.params.first_members().saturating_sub(nodes.len()));
+        others.truncate(size.saturating_sub(nodes.len()));
         for &node in others.iter().filter(|node| is_used(**node)) {
             self.start_new_machine(node);
         }

@@ -3,6 +3,7 @@
 
 mod advice;
 mod layouts;
+mod space;
 
 use std::time::Duration;
 
@@ -58,6 +59,15 @@ impl Operator<'_> {
         let members = newest(&knowledge).members.iter();
         let nodes = members.filter_map(|member| cluster.index_of(member.id));
         nodes.filter(|node| cluster.is_up(*node)).collect()
+    }
+
+    /// The running nodes, including removed ones, except those that are rejected or have been declared lost.
+    pub(super) fn serving_nodes(self) -> Vec<usize> {
+        let cluster = &self.world.cluster;
+        let (_, knowledge) = self.console();
+        let mut nodes = self.world.running_nodes();
+        nodes.retain(|node| !knowledge.lost().contains(&cluster.id(*node)) && !cluster.is_rejected(*node));
+        nodes
     }
 
     /// Starts anti-entropy repair and a scrub on every member.

@@ -41,6 +41,10 @@ impl BlockDisks {
         self.disks.iter().map(|(node, disk)| (*node, disk))
     }
 
+    pub(super) fn files(&self, node: NodeId) -> Vec<BlockName> {
+        self.disks.get(&node).map(MemoryBlockDisk::names).unwrap_or_default()
+    }
+
     /// Records the result of a node's access to a file.
     pub(super) fn record_access(&mut self, node: NodeId, file: BlockName, access: Access) {
         let stored = self.stored.entry(node).or_default();
@@ -71,6 +75,12 @@ impl BlockDisks {
         let is_corrupt =
             |disk: &MemoryBlockDisk| self.suspects.contains(&file) && disk.corrupt_blocks().contains(&file);
         (self.disks.get(&node)).is_some_and(|disk| disk.has(file) && !is_corrupt(disk))
+    }
+
+    /// Whether a file is intact, or a fault has damaged it since the node last accessed it.
+    pub(super) fn seems_intact(&self, node: NodeId, file: BlockName) -> bool {
+        let is_missing = self.stored.get(&node).and_then(|stored| stored.get(&file));
+        is_missing == Some(&false) || self.is_intact(node, file)
     }
 
     /// Whether the disks together have a copy of the block, or enough fragments of one code.

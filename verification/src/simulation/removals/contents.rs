@@ -6,14 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::NodeId;
+use trellis_spec::row::VersionedKey;
 use trellis_spec::share::Pieces;
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{RowId, VersionId};
 use trellis_storage::{BlockName, MemoryBlockDisk};
 
 use super::blocks::pieces;
 use super::owners::Place;
 use super::rows::Piece;
-use super::versions::Versions;
+use super::versions::{Ground, Version, Versions};
 use super::{Removals, State};
 
 impl Removals {
@@ -59,6 +61,27 @@ impl Removals {
         };
         let named = versions.of_object(key.as_bytes());
         !named.is_empty() && named.iter().all(|version| versions.is_readable(version, None))
+    }
+
+    /// Describes a version that the owners' rows name, and that the cluster can still recover: one of the `running` nodes
+    /// has its row intact, and the owners and all block disks have the rest.
+    pub(crate) fn recoverable_version(&self, key: &str, id: VersionId, running: &BTreeSet<NodeId>) -> Option<String> {
+        let state = self.state.lock();
+        let versions = Versions {
+            needs_owners: true,
+            ..state.versions()
+        };
+        let has_id =
+            |version: &Version| VersionedKey::of_row(&version.key, 0).is_some_and(|(_, row)| row == RowId::Version(id));
+        let has_row = |version: &Version| {
+            let copies = state.rows.of(&version.key);
+            let mut reachable = copies.filter(|(place, _)| running.contains(&place.node));
+            reachable.any(|(_, copy)| copy.piece(&version.key).as_ref() == version.pieces.first())
+        };
+        let mut named = versions.of_object(key.as_bytes());
+        named.retain(|version| matches!(version.ground, Ground::Named) && has_id(version));
+        let version = (named.iter()).find(|version| has_row(version) && versions.is_readable(version, None))?;
+        Some(state.describe(version))
     }
 
     /// Copies of the block disks of all machines that still have theirs, except for these.

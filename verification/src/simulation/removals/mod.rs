@@ -1,4 +1,5 @@
-//! Checks that no node removes the last intact copy of a version that the cluster's rows name.
+//! Checks that no node removes the last intact copy of a version that the cluster's rows name, or a block that it
+//! [needs](needed).
 //!
 //! Every node's stores are [wrapped](stores), so the check covers any code that removes or replaces data. It mirrors
 //! the rows of all machines, including stopped and removed ones, and uses none of the nodes' rules for deletion. It
@@ -7,10 +8,12 @@
 mod blocks;
 mod contents;
 mod items;
+mod needed;
 mod owners;
 mod retained;
 mod rows;
 mod stores;
+mod unused;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -19,7 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::simulation::Simulation;
-use trellis_locks::Mutex;
+use trellis_locks::{Mutex, MutexGuard};
+use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{BlockName, MemoryBlockDisk, MemoryDisk};
 
@@ -31,7 +35,7 @@ use crate::stored;
 use blocks::BlockDisks;
 use items::Items;
 use owners::{Owners, Place};
-use rows::{Piece, RowCopies};
+use rows::{RowCopies, Tick};
 use versions::{Version, Versions};
 
 pub(super) use stores::{WatchedBlocks, WatchedRows};
@@ -63,6 +67,10 @@ struct State {
     blocks: BlockDisks,
     /// The versions for which each former owner must [retain](retained) a block.
     retained: BTreeMap<(NodeId, BlockName), Vec<Version>>,
+    /// The versions that need each block of a node that runs on [older rows](Removals::set_rows_aside).
+    set_aside: BTreeMap<(NodeId, BlockName), Version>,
+    /// The virtual time of the current event.
+    now: Duration,
     /// Whether the current writes are an injected fault.
     is_injecting: bool,
     /// The number of losses of each kind.
@@ -76,15 +84,26 @@ struct MirroredStore {
     index: usize,
     /// The time of the last disaster since the node started.
     disaster_at: Option<Duration>,
-    /// The value of every [mirrored](is_mirrored) key that the store has ever had.
+    /// The value of every key of a row, an inline body or a K2V value that the store has ever had.
     values: BTreeMap<Bytes, Option<Bytes>>,
+    /// When the node last started.
+    started_at: Tick,
+    /// When the node last dropped a reference to each block.
+    dropped_at: BTreeMap<BlockName, Tick>,
+    /// The layouts that the node has stored, by their keys.
+    layouts: BTreeMap<Bytes, LayoutRecord>,
+}
+
+struct LayoutRecord {
+    version: LayoutVersion,
+    written_at: Duration,
 }
 
 /// Whether the check depends on a key of a row store.
 fn is_mirrored(key: &[u8]) -> bool {
     matches!(
         key.first(),
-        Some(&(stored::ROWS | stored::INLINE_BODIES | stored::ITEM_VALUES | LAYOUTS))
+        Some(&(stored::ROWS | stored::INLINE_BODIES | stored::ITEM_VALUES | stored::REFERENCES | LAYOUTS))
     )
 }
 
@@ -98,11 +117,19 @@ impl Removals {
         }
     }
 
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock();
+        state.now = self.simulation.now();
+        state
+    }
+
     /// Reads the disks of a machine whose row store has just been opened. They can have lost writes, or be restored.
     pub(super) fn attach(&self, index: usize, machine: &Machine) {
-        let (state, node) = (&mut *self.state.lock(), machine.member.id);
+        let (state, node) = (&mut *self.lock(), machine.member.id);
         let store = state.machines.entry(node).or_default();
         (store.index, store.disaster_at) = (index, None);
+        store.started_at = state.rows.tick();
+        store.layouts.retain(|key, _| machine.rows.durable(key).is_some());
         state.blocks.attach(node, machine.blocks.clone());
         state.reload(node, &machine.rows);
     }
@@ -160,45 +187,24 @@ impl Removals {
 
     /// Checks a batch that a node has applied.
     fn check_batch(&self, node: NodeId, writes: &[Write]) {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.lock();
         let effects = state.apply(node, writes);
         if state.is_injecting || effects.removals == 0 {
             return;
         }
         self.counters.add("removals: a row was checked", effects.removals);
         for version in effects.lost_versions {
-            let subject = format!("of {}", state.describe(&version));
+            let subject = format!("the last intact copy of a row of {}", state.describe(&version));
             self.report(state, node, "a row", &subject);
         }
         for value in effects.lost_values {
-            self.report(state, node, "a K2V value", &value.escape_ascii().to_string());
+            let subject = format!("the last intact copy of a K2V value {}", value.escape_ascii());
+            self.report(state, node, "a K2V value", &subject);
         }
     }
 
     fn has_intact_file(&self, node: NodeId, file: BlockName) -> bool {
         self.state.lock().blocks.is_intact(node, file)
-    }
-
-    /// Checks the removal of an intact file, which has just taken effect.
-    fn check_file(&self, node: NodeId, file: BlockName) {
-        let state = &mut *self.state.lock();
-        self.counters.count("removals: a block or a fragment was checked");
-        let Some(block) = state.rows.listed_block(file) else {
-            return;
-        };
-        if !state.blocks.has_lost(block, file) {
-            return;
-        }
-        self.counters.count("removals: the last copy of a block was checked");
-        let versions = state.versions();
-        let named = versions.named_users(&Piece::Block(block));
-        let mut needed = named
-            .iter()
-            .chain(state.retained.get(&(node, block)).into_iter().flatten());
-        if let Some(version) = needed.find(|version| versions.is_readable(version, Some(block))) {
-            let subject = format!("{block} of {}", state.describe(version));
-            self.report(state, node, "a block", &subject);
-        }
     }
 
     fn report(&self, state: &mut State, node: NodeId, kind: &'static str, subject: &str) {
@@ -209,7 +215,7 @@ impl Removals {
         let losses = state.losses.entry(kind).or_default();
         *losses += 1;
         if *losses <= REPORTS_MAX {
-            let problem = format!("node {index} has removed the last intact copy of {kind} {subject}");
+            let problem = format!("node {index} has removed {subject}");
             self.journal.fail(problem);
         }
     }
@@ -233,12 +239,17 @@ impl State {
             blocks: &self.blocks,
             needs_owners: false,
             includes_former_owners: false,
+            includes_superseded: false,
         }
     }
 
     /// Names a version, and lists the remaining copies of its row.
     fn describe(&self, version: &Version) -> String {
-        let copies = self.rows.of(&version.key).map(|(place, copy)| {
+        format!("{version}{}", self.describe_copies(&version.key))
+    }
+
+    fn describe_copies(&self, key: &[u8]) -> String {
+        let copies = self.rows.of(key).map(|(place, copy)| {
             let role = if self.owners.includes(place) {
                 "owner"
             } else {
@@ -246,7 +257,11 @@ impl State {
             };
             format!("\n  node {} ({role}): {copy}", self.machines[&place.node].index)
         });
-        format!("{version}{}", copies.collect::<String>())
+        copies.collect()
+    }
+
+    fn store_mut(&mut self, node: NodeId) -> &mut MirroredStore {
+        self.machines.get_mut(&node).expect("the machine is attached")
     }
 
     fn reload(&mut self, node: NodeId, disk: &MemoryDisk) {
@@ -266,10 +281,21 @@ impl State {
                 if let Some(layout) = self.owners.new_forced_layout(physical, value.as_deref()) {
                     self.record_retained(&layout);
                 }
-                self.owners.observe(physical, value.as_deref());
+                if let Some(version) = self.owners.observe(physical, value.as_deref()) {
+                    let written_at = self.now;
+                    let record = LayoutRecord { version, written_at };
+                    self.store_mut(node).layouts.entry(physical.clone()).or_insert(record);
+                }
                 continue;
             }
             let (partition, entered, key) = stored::parse(physical).expect("the key has a partition");
+            if physical[0] == stored::REFERENCES {
+                if let (Some(block), None) = (key.first_chunk(), value) {
+                    let tick = self.rows.tick();
+                    self.store_mut(node).dropped_at.insert(BlockName(*block), tick);
+                }
+                continue;
+            }
             let place = Place {
                 node,
                 partition,
@@ -279,8 +305,7 @@ impl State {
                 stored::ITEM_VALUES => self.items.stage(&mut values, (key, place), value.as_deref()),
                 table => self.rows.stage(&mut rows, (key, place), table, value.as_ref()),
             }
-            let store = self.machines.get_mut(&node).expect("the machine is attached");
-            store.values.insert(physical.clone(), value.clone());
+            self.store_mut(node).values.insert(physical.clone(), value.clone());
         }
 
         let versions = self.versions();

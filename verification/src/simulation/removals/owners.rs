@@ -1,10 +1,11 @@
 //! The owners of each partition in the surviving cluster, according to the layout records that any node has written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_cluster::decode;
 use trellis_spec::layout::{Epoch, Knowledge, Layout, LayoutVersion, Partition, View};
 use trellis_spec::quorum::{NodeId, majority};
+use trellis_spec::row::BlockName;
 use trellis_spec::stamp::Stamp;
 
 use crate::stored;
@@ -33,17 +34,22 @@ struct Replicas {
 }
 
 impl Owners {
-    /// Learns from a layout record that a node writes.
-    pub(super) fn observe(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let Some(value) = value else { return };
+    /// Learns from a layout record that a node writes. If the record is an entire layout, returns its version.
+    pub(super) fn observe(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<LayoutVersion> {
+        let value = value?;
         if key.starts_with(stored::LAYOUT_CONTENTS) {
-            self.learn(decode(value).expect("a node writes valid layouts"));
-        } else if let Some(&[high, low]) = key.strip_prefix(stored::OLDEST_LAYOUTS) {
+            let layout: Layout = decode(value).expect("a node writes valid layouts");
+            let version = layout.version;
+            self.learn(layout);
+            return Some(version);
+        }
+        if let Some(&[high, low]) = key.strip_prefix(stored::OLDEST_LAYOUTS) {
             let partition = Partition(u16::from_be_bytes([high, low]));
             let lo = decode(value).expect("a node writes valid versions");
             self.knowledge.adopt_view(partition, View { lo, hi: lo });
             self.update(partition);
         }
+        None
     }
 
     /// The layout in a record that a node writes, if it is forced and no node has written it before.
@@ -61,7 +67,7 @@ impl Owners {
             for common in common.take_while(|common| common.version < layout.version) {
                 _ = self.knowledge.learn(common.clone());
             }
-            for partition in layout.row_partitions() {
+            for partition in layout.partitions() {
                 let lo = known.view(partition).lo.min(LayoutVersion(layout.version.0 - 1));
                 self.knowledge.adopt_view(partition, View { lo, hi: lo });
             }
@@ -103,6 +109,23 @@ impl Owners {
     pub(super) fn includes(&self, place: &Place) -> bool {
         let mut active = self.active.get(&place.partition).into_iter().flatten();
         active.any(|replicas| replicas.survivors.contains(place))
+    }
+
+    /// The active layouts of a block's partition.
+    pub(super) fn layouts_of_block(&self, block: BlockName) -> impl Iterator<Item = &Layout> {
+        let partition = self
+            .knowledge
+            .newest()
+            .map(|newest| newest.block_partition_of(&block.0));
+        let oldest = partition.map(|partition| self.knowledge.view(partition).lo);
+        self.knowledge.since(oldest.unwrap_or_default())
+    }
+
+    /// The owners of a block in all active layouts, even if they are down, unless they were declared lost.
+    pub(super) fn of_block(&self, block: BlockName) -> BTreeSet<NodeId> {
+        let layouts = self.layouts_of_block(block);
+        let owners = layouts.flat_map(|layout| layout.replicas(layout.block_partition_of(&block.0)));
+        owners.filter(|node| !self.knowledge.lost().contains(node)).collect()
     }
 
     /// The highest ballot that a quorum of some active layout has reached. No read returns a value below it.

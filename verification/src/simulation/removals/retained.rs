@@ -6,10 +6,18 @@
 use std::collections::BTreeSet;
 
 use trellis_spec::layout::Layout;
+use trellis_spec::quorum::NodeId;
 
-use super::State;
 use super::rows::Piece;
 use super::versions::{Ground, Versions};
+use super::{Removals, State};
+
+impl Removals {
+    /// Records that the operator gives up the files that a node retains.
+    pub(crate) fn release_retained(&self, node: NodeId) {
+        self.lock().retained.retain(|(holder, _), _| *holder != node);
+    }
+}
 
 impl State {
     /// Records the live versions that need a block of a former owner, in the partitions whose data `layout` may lose.

@@ -20,6 +20,10 @@ use crate::stored;
 /// The copies that one batch changes, in their new state.
 pub(super) type Changes = BTreeMap<(RowKey, Place), RowCopy>;
 
+/// A position in the order of the events of a run. Several events can have the same virtual time.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tick(u64);
+
 /// Something that a read of a version needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Piece {
@@ -45,6 +49,11 @@ pub(super) struct RowCopies {
     copies: BTreeMap<RowKey, BTreeMap<Place, RowCopy>>,
     /// The rows that have ever [needed](needs) each piece.
     users: BTreeMap<Piece, BTreeSet<RowKey>>,
+    /// When any node first stored each object, which is identified by its [needs].
+    first_written_at: BTreeMap<Vec<Piece>, Tick>,
+    last_tick: Tick,
+    /// The key of the upload of each part.
+    uploads: BTreeMap<RowKey, RowKey>,
     /// The bucket of each shard that has had a fence.
     buckets: BTreeMap<ShardId, BucketId>,
     /// The values that each row has had in any shard, by its key under the ID of the bucket.
@@ -144,6 +153,35 @@ impl RowCopies {
         self.users.get(piece).into_iter().flatten()
     }
 
+    /// A position after all earlier events.
+    pub(super) fn tick(&mut self) -> Tick {
+        self.last_tick.0 += 1;
+        self.last_tick
+    }
+
+    /// When any node first stored the object with these pieces. Its references were on a majority by then.
+    pub(super) fn first_written_at(&self, pieces: &[Piece]) -> Tick {
+        self.first_written_at.get(pieces).copied().unwrap_or_default()
+    }
+
+    /// The key of the upload to which a part belongs.
+    pub(super) fn upload_of(&self, part: &[u8]) -> Option<&RowKey> {
+        self.uploads.get(part)
+    }
+
+    /// The keys that a row has in the shards of its bucket. `key` must contain the ID of the bucket.
+    pub(super) fn keys_in_all_shards(&self, key: &[u8]) -> Vec<RowKey> {
+        let mut keys = vec![key.to_vec()];
+        for (shard, bucket) in &self.buckets {
+            if shard_of_row(key) == Some(*bucket) {
+                let mut relocated = key.to_vec();
+                relocate(&mut relocated, *shard);
+                keys.push(relocated);
+            }
+        }
+        keys
+    }
+
     /// The block of which this file is a copy or a fragment, if any row has listed it.
     pub(super) fn listed_block(&self, file: BlockName) -> Option<BlockName> {
         let (prefix, mut first) = (fragment::common_prefix(&file), BlockName::default());
@@ -197,8 +235,16 @@ impl RowCopies {
             if let Some(row) = value.content.live() {
                 self.buckets
                     .extend(row.fence().map(|fence| (fence.shard, fence.bucket)));
-                for piece in needs(row) {
-                    self.users.entry(piece).or_default().insert(key.clone());
+                let pieces = needs(row);
+                for piece in &pieces {
+                    self.users.entry(piece.clone()).or_default().insert(key.clone());
+                }
+                if row.object().is_some() {
+                    let tick = self.tick();
+                    self.first_written_at.entry(pieces).or_insert(tick);
+                }
+                if let Some(part) = row.part() {
+                    self.uploads.insert(key.clone(), part.upload.key.clone());
                 }
             }
             self.extend_history(&key, place.partition, &value, owners);

@@ -19,7 +19,7 @@ use super::rows::{Changes, Piece, RowCopies, RowCopy, needs};
 pub(super) struct Version {
     /// The key of its row.
     pub(super) key: RowKey,
-    pieces: Vec<Piece>,
+    pub(super) pieces: Vec<Piece>,
     pub(super) ground: Ground,
 }
 
@@ -32,6 +32,8 @@ pub(super) enum Ground {
     BehindLoss,
     /// A [forced layout](super::retained) may have lost its row, which is no deletion.
     Retained,
+    /// It was live when its node was started on older rows.
+    SetAside,
 }
 
 pub(super) struct Versions<'a> {
@@ -42,6 +44,8 @@ pub(super) struct Versions<'a> {
     pub(super) needs_owners: bool,
     /// Whether the rows of former owners name versions too.
     pub(super) includes_former_owners: bool,
+    /// Whether a value names a version even if a quorum has replaced it. A forced layout or a backup can bring it back.
+    pub(super) includes_superseded: bool,
 }
 
 fn newest<'a>(values: impl Iterator<Item = &'a Arc<Accepted<Row>>>) -> Option<&'a Arc<Accepted<Row>>> {
@@ -85,6 +89,14 @@ impl Versions<'_> {
         let mut versions = Vec::from_iter(self.rows.users(piece).flat_map(named));
         versions.retain(|version| version.pieces.iter().any(|listed| self.includes(listed, piece)));
         versions
+    }
+
+    /// The versions that a row names, if it is the row of a version.
+    pub(super) fn named_by(&self, key: &[u8]) -> Vec<Version> {
+        match VersionedKey::of_row(key, 0) {
+            Some((object, RowId::Version(_))) => self.named_in(key, &object),
+            Some((_, RowId::Current)) | None => Vec::new(),
+        }
     }
 
     /// The named versions of the objects with this key, in any bucket.
@@ -139,7 +151,7 @@ impl Versions<'_> {
     /// The live values of a row that an owner has, and that no quorum has superseded.
     fn candidates(&self, key: &[u8]) -> Vec<&Row> {
         let values = self.at_owners(key).filter_map(RowCopy::value);
-        let current = values.filter(|value| !self.rows.is_superseded(key, value));
+        let current = values.filter(|value| self.includes_superseded || !self.rows.is_superseded(key, value));
         let mut rows = Vec::from_iter(current.filter_map(|value| value.content.live()));
         rows.sort_unstable();
         rows.dedup();
@@ -147,7 +159,7 @@ impl Versions<'_> {
     }
 
     /// Whether the owners' newest value of a row is a placeholder, or they have only corrupt copies.
-    fn has_lost_metadata(&self, key: &[u8]) -> bool {
+    pub(super) fn has_lost_metadata(&self, key: &[u8]) -> bool {
         let heads = self
             .at_owners(key)
             .filter_map(|copy| Some((copy.head.as_ref()?.ballot, copy)));
@@ -166,7 +178,7 @@ impl Versions<'_> {
         })
     }
 
-    fn at_owners<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RowCopy> + use<'a> {
+    pub(super) fn at_owners<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RowCopy> + use<'a> {
         let copies = self.rows.of(key);
         let copies = copies.filter(|(place, _)| self.includes_former_owners || self.owners.includes(place));
         copies.map(|(_, copy)| copy)
@@ -212,6 +224,7 @@ impl Display for Version {
             Ground::Named => ", which the owners' rows name",
             Ground::BehindLoss => ", whose metadata the owners have lost",
             Ground::Retained => ", which was live when a layout was forced without this former owner",
+            Ground::SetAside => ", which was live before the node started on older rows",
         })
     }
 }

@@ -113,6 +113,7 @@ impl Harness {
             ledger: Ledger::default(),
             counters,
             status_pause: Default::default(),
+            retention: Default::default(),
         };
         for (op, clock) in plan.clocks.iter().enumerate() {
             let ahead = CLOCK_UNIT * u32::try_from(*clock).unwrap_or(0);

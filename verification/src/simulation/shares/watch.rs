@@ -10,9 +10,10 @@ use trellis_spec::row::BlockName;
 use trellis_spec::share::Pieces;
 
 use crate::simulation::clients::session::ObjectPath;
+use crate::simulation::collection::may_retain;
 use crate::simulation::faults::replacement::VICTIM;
 use crate::simulation::inspection::Inspection;
-use crate::simulation::inspection::location::{is_block_retained, stored_blocks};
+use crate::simulation::inspection::location::stored_blocks;
 use crate::simulation::inspection::pieces::{holds_for_every_majority, pieces};
 use crate::simulation::{Feature, World};
 
@@ -94,7 +95,7 @@ impl Watch {
         for (block, watched) in &self.blocks {
             for node in 0..world.cluster.len() {
                 let found = pieces(world, node, *block);
-                if !found.is_empty() && !is_block_retained(world, node, block) {
+                if !found.is_empty() && !may_retain(world, node, block) {
                     return Err(format!(
                         "node {node} has {found:?} of block {block} of {}",
                         watched.object

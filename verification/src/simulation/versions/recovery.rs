@@ -21,7 +21,8 @@ use super::{Requester, Workload};
 use crate::history::versions::{Id, Outcome};
 use crate::simulation::clients::session::{ObjectPath, WaitMode};
 use crate::simulation::cluster::Response;
-use crate::simulation::inspection::location::{are_rows_retained, current_map, is_block_retained, is_unrouted};
+use crate::simulation::collection::may_retain;
+use crate::simulation::inspection::location::{are_rows_retained, current_map, is_unrouted};
 use crate::simulation::lifecycle::{self, EXPIRING};
 use crate::simulation::{Feature, World, items};
 use crate::stored;
@@ -280,7 +281,7 @@ impl Verifier<'_> {
                 (cluster.row_store(node)?).scan(&[stored::REFERENCES], &[stored::REFERENCES + 1], usize::MAX);
             let references = references.ok()?.value.into_iter();
             let mut references = references.filter_map(|(_, value)| decode::<BlockReference>(&value).ok());
-            let is_collected = |block: &BlockName| !is_block_retained(self.world, node, block);
+            let is_collected = |block: &BlockName| !may_retain(self.world, node, block);
             if let Some(reference) =
                 references.find(|reference| is_own(&reference.owner.key) && is_collected(&reference.block))
             {

@@ -1,0 +1,132 @@
+//! The files that no version and no open upload uses.
+//!
+//! A disaster can destroy the rows that show whether a block is used. Nodes delete only on evidence, so such a block
+//! counts as used.
+
+use std::collections::BTreeSet;
+
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{Address, BlockName, BlockReference, Placement, RowKey, UploadState, VersionedKey};
+use trellis_spec::shard::{object_key_of, shard_of_row};
+use trellis_storage::fragment::common_prefix;
+
+use super::Removals;
+use super::rows::{Piece, RowCopy};
+use super::versions::Versions;
+
+/// Decides whether data is in use.
+struct Usage<'a> {
+    versions: Versions<'a>,
+    /// The object keys of which a row has lost its metadata.
+    damaged_keys: BTreeSet<RowKey>,
+    /// Whether a layout was forced, and an object that has lost data remains. It may need any absent part.
+    has_incomplete_object: bool,
+}
+
+impl Removals {
+    /// The copies and fragments on a node's disk that nothing uses. `references` are those that the node stores.
+    pub(crate) fn unused_files(&self, node: NodeId, references: &[BlockReference]) -> Vec<BlockName> {
+        let state = self.lock();
+        let usage = Usage::of(Versions {
+            needs_owners: true,
+            includes_superseded: true,
+            ..state.versions()
+        });
+        let undecidable = references.iter().filter(|reference| usage.is_undecidable(reference));
+        let undecidable = BTreeSet::from_iter(undecidable.map(|reference| common_prefix(&reference.block)));
+        let is_used = |block| usage.is_used(&Piece::Block(block));
+        let mut files = state.blocks.files(node);
+        files.retain(|file| !undecidable.contains(common_prefix(file)));
+        files.retain(|file| !state.rows.listed_block(*file).is_some_and(is_used));
+        files
+    }
+
+    /// Describes a reference, with the copies of the row that it names.
+    pub(crate) fn describe_reference(&self, reference: &BlockReference) -> String {
+        let state = self.lock();
+        let keys = state.rows.keys_in_all_shards(&reference.owner.key);
+        let copies = String::from_iter(keys.iter().map(|key| state.describe_copies(key)));
+        let owner = reference.owner.key.escape_ascii();
+        let bucket = shard_of_row(&reference.owner.key).map(|bucket| Address::bucket(bucket).key);
+        let bucket = bucket.map(|key| format!("\nthe row of its bucket{}", state.describe_copies(&key)));
+        let bucket = bucket.unwrap_or_default();
+        format!(
+            "a reference of the row {owner}, until {} µs{copies}{bucket}",
+            reference.until
+        )
+    }
+}
+
+impl<'a> Usage<'a> {
+    fn of(versions: Versions<'a>) -> Self {
+        let keys = || versions.rows.keys().filter(|key| shard_of_row(key).is_some());
+        let damaged_rows = keys().filter(|key| versions.has_lost_metadata(key));
+        let damaged_keys = BTreeSet::from_iter(damaged_rows.map(|key| object_key_of(key)));
+        let is_incomplete = |key: &RowKey| {
+            let named = versions.named_by(key);
+            named.iter().any(|version| !versions.is_readable(version, None))
+        };
+        let is_forced = versions.owners.epoch().0 > 0;
+        let has_incomplete_object = is_forced && (!damaged_keys.is_empty() || keys().any(is_incomplete));
+        Usage {
+            versions,
+            damaged_keys,
+            has_incomplete_object,
+        }
+    }
+
+    /// Parts and pages are immutable, so they list their pieces even if no disk has their rows any more.
+    fn is_used(&self, piece: &Piece) -> bool {
+        let mut users = self.versions.rows.users(piece);
+        users.any(|key| {
+            if VersionedKey::of_row(key, 0).is_none() {
+                return self.is_part_of_open_upload(key) || self.is_used(&Piece::Row(key.clone()));
+            }
+            let named = self.versions.named_by(key);
+            named.iter().any(|version| version.pieces.contains(piece))
+        })
+    }
+
+    /// Whether the rows that could prove the version of a reference dead are lost.
+    fn is_undecidable(&self, reference: &BlockReference) -> bool {
+        let (versions, key) = (&self.versions, &reference.owner.key);
+        let has_row = versions
+            .rows
+            .keys_in_all_shards(key)
+            .iter()
+            .any(|key| self.has_live_row(key));
+        let is_key_damaged =
+            |key: &RowKey| self.damaged_keys.contains(&object_key_of(key)) || has_row && self.is_in_lost_bucket(key);
+        if !matches!(reference.owner.placement, Placement::Upload(_)) {
+            return is_key_damaged(key);
+        }
+        versions.rows.upload_of(key).is_some_and(is_key_damaged)
+            || versions.has_lost_metadata(key)
+            || !has_row && self.has_incomplete_object
+    }
+
+    /// Whether a forced layout has lost the row of this key's bucket. That is no deletion of the objects in it.
+    fn is_in_lost_bucket(&self, key: &[u8]) -> bool {
+        let is_forced = self.versions.owners.epoch().0 > 0;
+        is_forced && shard_of_row(key).is_some_and(|bucket| !self.has_live_row(&Address::bucket(bucket).key))
+    }
+
+    fn has_live_row(&self, key: &[u8]) -> bool {
+        let mut values = self.versions.at_owners(key).filter_map(RowCopy::value);
+        values.any(|value| value.content.live().is_some())
+    }
+
+    fn is_part_of_open_upload(&self, key: &[u8]) -> bool {
+        let versions = &self.versions;
+        let Some(upload) = versions.rows.upload_of(key) else {
+            return false;
+        };
+        let has_bucket = shard_of_row(upload).is_some_and(|bucket| versions.bucket_row(bucket).is_some());
+        let is_open = |key: &RowKey| {
+            let values = versions.at_owners(key).filter_map(RowCopy::value);
+            let mut uploads = values.filter_map(|value| value.content.live()?.upload());
+            uploads.any(|upload| matches!(upload.state, UploadState::Open | UploadState::Completing(_)))
+        };
+        has_bucket && versions.rows.keys_in_all_shards(upload).iter().any(is_open)
+    }
+}
