@@ -156,3 +156,42 @@ fn survives(holders: &[Pieces], losses: usize) -> bool {
     }
     (0..holders.len()).all(|lost| survives(&[&holders[..lost], &holders[lost + 1..]].concat(), losses - 1))
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use trellis_s3api::object::Timestamp;
+
+    use super::*;
+    use crate::simulation::lasting::keys::{Key, Kind, send};
+    use crate::simulation::lasting::workload::create_bucket;
+    use crate::simulation::workloads::Workloads;
+    use crate::simulation::{FaultProfile, Setup, conclude, run_catching_panics};
+
+    #[test]
+    fn object_is_recoverable_while_a_running_node_has_its_body() {
+        let mut setup = Setup::with_profile(FaultProfile::Disasters, 1, 3);
+        setup.scale.excluded.extend(crate::simulation::Feature::all());
+        let run = run_catching_panics(setup, async move |setup, simulation, world| {
+            let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
+            let bucket = create_bucket(&world, Kind::Plain).await.unwrap();
+            let key = Key::new(Kind::Plain, bucket, "letter".to_owned());
+            let body = Bytes::from_static(b"an inline body");
+            let put = |store| key.put(store, body.clone(), Timestamp::from_ms(0));
+            send(&world, 0, put).await.unwrap();
+
+            let removals = world.cluster.removals();
+            let all_nodes = BTreeSet::from_iter(world.running_nodes().into_iter().map(|node| world.cluster.id(node)));
+            let is_recoverable = |running: &BTreeSet<NodeId>| {
+                let version = removals.recoverable_version("letter", VersionId::Null, running);
+                version.is_some()
+            };
+            assert!(is_recoverable(&all_nodes));
+            assert!(!is_recoverable(&BTreeSet::new()));
+            removals.record_damaged_value(&body);
+            assert!(!is_recoverable(&all_nodes));
+            conclude(setup, &simulation, &world, &workloads)
+        });
+        assert!(run.is_good(), "{:?}", run.violations);
+    }
+}
