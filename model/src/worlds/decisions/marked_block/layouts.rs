@@ -280,18 +280,18 @@ impl Cluster {
 
     pub(super) fn scan(&mut self, node: usize) -> Option<&'static str> {
         require(self.stage == Stage::Forced && has(self.owners() | 1, node))?;
-        if has(self.owners(), node) && !self.nodes[node].has_scanned {
+        // A former owner, which is node 0, restores only the references of blocks that it could delete.
+        let is_concerned = has(self.owners(), node) || self.record.is_some() || self.nodes[0].references != 0;
+        if is_concerned && !self.nodes[node].has_scanned {
             self.add_references(node, self.live);
         }
         self.nodes[node].has_scanned = true;
         Some("restore the references that rows need")
     }
 
-    /// The operator's command. Only an owner restores references, so a node that is away relies on the operator to wait until
-    /// the owners have recovered.
+    /// The operator's command, which may precede the recovery of any node.
     pub(super) fn free_retained(&mut self) -> Option<&'static str> {
-        let is_recovered = indexes(self.owners()).all(|node| self.nodes[node].has_scanned);
-        require(self.stage == Stage::Forced && (is_recovered || has(self.owners(), 0)))?;
+        require(self.stage == Stage::Forced)?;
         self.cleared = self.view(Stage::Forced).hi;
         if self.record == Some(Record::Retained) {
             self.mark();
