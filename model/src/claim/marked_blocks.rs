@@ -86,7 +86,7 @@ pub(super) fn retention() -> Claim {
         source: "own",
         sizes: vec![
             size("bm:CGHFP", 11_430),
-            size("am:CGHFP", 4_400),
+            size("am:CGHFP", 9_001),
             large(size("b:CGLHFP", 146_845)),
         ],
         mutants: vec![
