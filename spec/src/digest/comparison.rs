@@ -17,7 +17,7 @@ use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
 
 /// The state that a digest of a partition of rows covers. A digest of a partition of blocks always covers all
-/// references, and whether their data is present.
+/// references, and whether their data is present unless `tombstones_since_us` is `u64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DigestScope {
     /// Live values and recent tombstones, which replicas compare for anti-entropy repair.
