@@ -1,6 +1,7 @@
 //! The progress of garbage collection: after the faults, every file that nothing uses disappears, unless its node
 //! [may retain](super::retention) it and its status counts it. After the operator has freed those files, none remain.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_spec::row::{BlockName, BlockReference};
@@ -62,7 +63,9 @@ async fn describe_leftover(world: &World, node: usize, allows_retention: bool) -
     if let Some(bytes) = counted_bytes.filter(|_| !is_count_justified) {
         return Err(format!("node {node} retains {bytes} bytes that no force justifies"));
     }
-    let references = references(world, node);
+    let nodes = world.operator().serving_nodes().into_iter();
+    let references = BTreeSet::from_iter(nodes.flat_map(|node| references(world, node)));
+    let references = Vec::from_iter(references);
     let mut files = cluster.removals().unused_files(cluster.id(node), &references);
     // The references of a file show why it remains, so a report prefers a file that has some.
     files.sort_by_cached_key(|file| references_to(file, &references).next().is_none());

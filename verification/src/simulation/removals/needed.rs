@@ -59,7 +59,7 @@ impl Removals {
             return;
         };
         self.counters.count("removals: a file of a needed block was checked");
-        let consequence = if !state.owners_can_decode(block) {
+        let consequence = if !state.versions().owners_can_decode(block) {
             "the owners cannot decode it"
         } else if !state.has_own_share(node, block) {
             "it is an owner without a copy or its share"
@@ -86,12 +86,6 @@ impl State {
         let store = &self.machines[&node];
         let dropped_at = store.dropped_at.get(&block).copied().unwrap_or_default();
         self.rows.first_written_at(&version.pieces) < store.started_at.max(dropped_at)
-    }
-
-    fn owners_can_decode(&self, block: BlockName) -> bool {
-        let owners = self.owners.of_block(block);
-        let has_file = |file| owners.iter().any(|owner| self.blocks.is_intact(*owner, file));
-        pieces(block, has_file).decodes()
     }
 
     /// Whether a node has a copy, or its share in every active layout that makes it an owner.

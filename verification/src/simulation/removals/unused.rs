@@ -24,11 +24,11 @@ struct Usage<'a> {
 }
 
 impl Removals {
-    /// The copies and fragments on a node's disk that nothing uses. `references` are those that the node stores.
+    /// The copies and fragments on a node's disk that nothing uses. `references` are those of all nodes, because a node keeps a
+    /// block for the references of its owners too.
     pub(crate) fn unused_files(&self, node: NodeId, references: &[BlockReference]) -> Vec<BlockName> {
         let state = self.lock();
         let usage = Usage::of(Versions {
-            needs_owners: true,
             includes_superseded: true,
             ..state.versions()
         });
@@ -62,10 +62,7 @@ impl<'a> Usage<'a> {
         let keys = || versions.rows.keys().filter(|key| shard_of_row(key).is_some());
         let damaged_rows = keys().filter(|key| versions.has_lost_metadata(key));
         let damaged_keys = BTreeSet::from_iter(damaged_rows.map(|key| object_key_of(key)));
-        let is_incomplete = |key: &RowKey| {
-            let named = versions.named_by(key);
-            named.iter().any(|version| !versions.is_readable(version, None))
-        };
+        let is_incomplete = |key: &RowKey| versions.has_incomplete_object(key);
         let is_forced = versions.owners.epoch().0 > 0;
         let has_incomplete_object = is_forced && (!damaged_keys.is_empty() || keys().any(is_incomplete));
         Usage {

@@ -11,7 +11,7 @@ use trellis_spec::row::{Address, BlockName, BucketId, BucketState, Row, RowKey, 
 use trellis_spec::shard::ShardMap;
 use trellis_spec::version::{RowId, State};
 
-use super::blocks::BlockDisks;
+use super::blocks::{BlockDisks, pieces};
 use super::owners::Owners;
 use super::rows::{Changes, Piece, RowCopies, RowCopy, needs};
 
@@ -111,6 +111,31 @@ impl Versions<'_> {
     /// Whether the disks together have all pieces of a version. The block `assumed` counts as present.
     pub(super) fn is_readable(&self, version: &Version, assumed: Option<BlockName>) -> bool {
         version.pieces.iter().all(|piece| self.has(piece, assumed))
+    }
+
+    /// Whether the owners together have a copy of a block, or enough fragments.
+    pub(super) fn owners_can_decode(&self, block: BlockName) -> bool {
+        let owners = self.owners.of_block(block);
+        let has_file = |file| owners.iter().any(|owner| self.blocks.is_intact(*owner, file));
+        pieces(block, has_file).decodes()
+    }
+
+    /// Whether an owner has an object in this row of which the owners have lost a block, a page or a part. Its bucket
+    /// may be lost too.
+    pub(super) fn has_incomplete_object(&self, key: &[u8]) -> bool {
+        let objects = self.candidates(key).into_iter().filter(|row| row.object().is_some());
+        objects.flat_map(needs).any(|piece| !self.owners_have(&piece))
+    }
+
+    fn owners_have(&self, piece: &Piece) -> bool {
+        match piece {
+            Piece::Object(_) => true,
+            Piece::Block(block) => self.owners_can_decode(*block),
+            Piece::Row(key) => {
+                let row = self.at_owners(key).find_map(RowCopy::intact);
+                row.is_some_and(|row| needs(row).iter().all(|listed| self.owners_have(listed)))
+            }
+        }
     }
 
     /// The owners' newest row of a bucket, unless the bucket is deleted.
