@@ -47,6 +47,20 @@ async fn moved_and_copied_objects_neither_write_nor_read_a_pack() {
 }
 
 #[tokio::test]
+async fn multipart_object_is_found_although_its_copy_has_another_etag() {
+    let (disk, source) = fill(false, 0).await;
+    source.put_parts("parts", &[], &[5 * MIB, 3]).await;
+    source.put_parts("one part", &[], &[5 * MIB + 3]).await;
+    disk.create(&source, 1).await;
+    rename(&source, "parts", "first").await;
+    rename(&source, "one part", "second").await;
+    source.put("same size", &[], &"s".repeat(5 * MIB + 3)).await;
+    let counts = disk.create(&source, 2).await.1.counts;
+    assert_eq!((counts.updated, counts.versions), (2, 1));
+    assert_eq!(disk.restore_all(2).await.0.contents().await, source.contents().await);
+}
+
+#[tokio::test]
 async fn object_with_the_etag_of_another_key_and_other_content_is_copied() {
     let (disk, source) = fill(false, 1).await;
     disk.create(&source, 1).await;

@@ -58,14 +58,11 @@ impl KnownVersions {
         let mut found = match same.filter(|known| known.entry() == listed.entry()) {
             Some(known) => known,
             None => {
-                let body = match hints(listed).find_map(|hint| self.bodies.get(&hint)) {
-                    Some(body) => body.clone(),
-                    None => Box::pin(others.find(listed, run, &bucket.client.session)).await?,
-                };
-                let sha256 = Box::pin(confirm(listed, &body, bucket, run)).await.ok()??;
+                let hinted = hints(listed).find_map(|hint| self.bodies.get(&hint)).cloned();
+                let body = Box::pin(find_body(listed, hinted, others, bucket, run)).await?;
                 StoredVersion {
                     body: body.extents,
-                    sha256: Some(sha256),
+                    sha256: body.sha256,
                     ..StoredVersion::default()
                 }
             }
@@ -81,25 +78,43 @@ impl KnownVersions {
     }
 }
 
-/// Reads a version in the source, and returns its SHA-256 if a stored body has the same. The body is read only if its entry
-/// has no hash.
-async fn confirm(listed: &StoredVersion, body: &Body, bucket: &Bucket, run: &Run) -> Result<Option<String>> {
-    let _permit = bucket.client.session.stream_permit(listed.size).await;
-    let stored = match &body.sha256 {
-        Some(sha256) => sha256.clone(),
-        None => {
-            let mut reader = run.repository().body(&body.extents, 0..listed.size);
-            let mut context = digest::Context::new(&digest::SHA256);
-            while let Some(chunk) = reader.chunk().await? {
-                context.update(&chunk);
-            }
-            hex(context.finish().as_ref())
-        }
+/// A stored body that has the SHA-256 of a version in the source. `hinted` is a candidate from the version's own key.
+async fn find_body(
+    listed: &StoredVersion,
+    hinted: Option<Body>,
+    others: &Bodies,
+    bucket: &Bucket,
+    run: &Run,
+) -> Option<Body> {
+    let session = &bucket.client.session;
+    let candidate = match hinted {
+        Some(body) => Some(body),
+        None => others.with_etag(listed, run, session).await,
     };
+    if candidate.is_none() && !others.has_other_parts(listed, run, session).await {
+        return None;
+    }
+    let _permit = session.stream_permit(listed.size).await;
     let version = Version {
         key: &listed.key,
         entry: &listed.entry(),
     };
-    let current = bucket.hash(version).await?;
-    Ok(current.map(|hash| hex(&hash)).filter(|hash| *hash == stored))
+    let sha256 = hex(&bucket.hash(version).await.ok()??);
+    let Some(mut body) = candidate else {
+        return others.with_hash(listed.size, sha256, run, session).await;
+    };
+    if body.sha256.is_none() {
+        body.sha256 = Some(hash_stored(&body, listed.size, run).await.ok()?);
+    }
+    (body.sha256 == Some(sha256)).then_some(body)
+}
+
+/// Downloads a body whose entry has no hash.
+async fn hash_stored(body: &Body, size: u64, run: &Run) -> Result<String> {
+    let mut reader = run.repository().body(&body.extents, 0..size);
+    let mut context = digest::Context::new(&digest::SHA256);
+    while let Some(chunk) = reader.chunk().await? {
+        context.update(&chunk);
+    }
+    Ok(hex(context.finish().as_ref()))
 }
