@@ -158,6 +158,10 @@ async fn corrupt_file_is_found_within_a_cycle_and_reported_until_it_is_replaced(
             day += 1;
             assert!(day <= 1 + CYCLE, "{area}");
         }
+        assert!(
+            day == 2 || area == "backup/packs",
+            "every run reads the newest catalogue"
+        );
         assert_eq!(disk.restore_all(day).await.0.contents().await, source.contents().await);
 
         let (check, summary, _) = run_night(&disk, &source, day + 1, retention).await;

@@ -78,10 +78,12 @@ impl Repository {
         }
         let records = self.records().await?;
         let mut is_restorable = false;
+        let mut newest_segments = Vec::new();
         for run in records.snapshots() {
             match self.listed_record((run, Kind::Snapshot)).await? {
                 Some(Ok(snapshot)) => {
                     snapshot.merge_usages(&mut usages);
+                    newest_segments = Vec::from_iter(snapshot.segments.iter().map(|segment| segment.file));
                     is_restorable |= snapshot.summary.buckets > 0 || snapshot.summary.failures == 0;
                 }
                 Some(Err(detail)) => {
@@ -123,10 +125,22 @@ impl Repository {
                 let sizes = usages
                     .iter()
                     .filter_map(|(file, usage)| Some((*file, inventory.size(usage.area(), *file)?)));
-                let (due, note) = select_due(sizes, sequence, max_bytes);
+                let sizes = BTreeMap::from_iter(sizes);
+                let (due, note) = select_due(sizes.iter().map(|(file, size)| (*file, *size)), sequence, max_bytes);
+                let mut due = BTreeSet::from_iter(due);
+                // A segment is small, and its loss costs a range of keys, so the newest ones get the rest of the limit.
+                let mut rest = max_bytes - due.iter().map(|file| sizes[file]).sum::<u64>();
+                for file in newest_segments {
+                    if let Some(size) = sizes.get(&file)
+                        && *size <= rest
+                        && due.insert(file)
+                    {
+                        rest -= size;
+                    }
+                }
                 report.notes.extend(note);
                 usages.retain(|file, usage| {
-                    let is_due = due.binary_search(file).is_ok();
+                    let is_due = due.contains(file);
                     if !is_due && inventory.is_known_damaged(*file) {
                         add_damage(*file, *usage, "damaged, according to an earlier check");
                     }

@@ -13,7 +13,7 @@ const CYCLE_RUNS: u32 = 30;
 pub(super) enum Sample {
     /// All segments, all retired packs, and this percentage of the other packs, at random.
     Random(u8),
-    /// The packs and segments that are due at the next run, up to this many bytes.
+    /// The packs and segments that are due at the next run, and the newest snapshot's segments, up to this many bytes.
     Due(u64),
 }
 

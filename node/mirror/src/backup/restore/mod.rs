@@ -229,10 +229,16 @@ impl Context {
     }
 
     /// Ends the run if a prune has deleted the snapshot. Its missing files must then not be skipped like damaged ones,
-    /// because another snapshot could not fill the gap below a later version.
+    /// because another snapshot could not fill the gap below a later version. Otherwise, adds the advice for damage.
     async fn require_snapshot(&self) -> Result<()> {
         match self.repository.is_pruned(self.snapshot).await {
-            Ok(false) => Ok(()),
+            Ok(false) => {
+                self.session.note(
+                    "The repository is damaged. Run `trellis backup check --read-data 100`, so that the next backup \
+                     avoids the damaged files.",
+                );
+                Ok(())
+            }
             Ok(true) => Err(self.halt(&Error::Other(format!(
                 "a prune has deleted snapshot {} during the restore; stop the backup's schedule, and restore another snapshot",
                 self.snapshot
