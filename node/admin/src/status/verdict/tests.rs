@@ -294,7 +294,7 @@ fn backup_is_a_problem_as_soon_as_its_node_has_left() {
         node: Some("b".to_owned()),
         ..crate::BackupReport::default()
     };
-    let has_stopped = |nodes: &[crate::NodeStatus]| protection::backup_problem(&backup, nodes, 0).is_some();
+    let has_stopped = |nodes: &[NodeStatus]| protection::backup_problem(&backup, nodes, 0).is_some();
     let mut nodes = healthy().nodes;
     nodes[1].role = crate::NodeRole::None;
     assert!(!has_stopped(&nodes), "a connected node needs no role");
