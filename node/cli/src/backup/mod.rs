@@ -119,7 +119,6 @@ struct Outcome {
     /// `None` if the run stopped before it had written its snapshot.
     snapshot: Option<Summary>,
     /// Only a recorded `create` has a check.
-    #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<create::CheckOutcome>,
     #[serde(flatten)]
     report: Report,

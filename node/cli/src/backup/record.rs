@@ -116,6 +116,23 @@ pub(super) async fn record_maintenance(
     arguments.send_result(&source, &name, task, result).await
 }
 
+/// Records a failure for this node's backups to a repository that has no snapshot left to name its record.
+pub(super) async fn record_by_destination(address: &Address, task: MaintenanceTask, cause: &str) -> CliResult {
+    // A repository need not belong to a node.
+    let Ok(mut node) = local::connect().await else {
+        return Ok(());
+    };
+    let records = Records::read(&mut node).await?;
+    let destination = destination_of(address);
+    let body = json!({ "task": task, "succeeded": false, "detail": cause });
+    for record in records.own().filter(|record| record.writes_to(&destination)) {
+        let () = node
+            .post(&format!("/v1/backups/{}/maintenance", record.name), &body)
+            .await?;
+    }
+    Ok(())
+}
+
 /// Warns if the recording of a failure has failed too.
 pub(super) fn warn_if_unrecorded(recording: CliResult) {
     if let Err(error) = recording {

@@ -12,7 +12,7 @@ use trellis_mirror::backup::{
 use trellis_mirror::{Options, Profile};
 
 use super::local;
-use super::record::{TaskResult, record_maintenance, warn_if_unrecorded};
+use super::record::{TaskResult, record_by_destination, record_maintenance, warn_if_unrecorded};
 use crate::CliResult;
 use crate::mirror::{Failure, block_on};
 use crate::terminal::output::{Exit, bytes, counted, note, print, table, utc_time};
@@ -69,9 +69,10 @@ impl RepositoryArgs {
             let Ok(repository) = Repository::open(destination, Key::read(&self.key_file())?).await else {
                 return Ok(());
             };
-            match repository.recording().await? {
-                Some(recording) => record_maintenance(recording, &self.address, task, result).await,
-                None => Ok(()),
+            match (repository.recording().await?, result) {
+                (Some(recording), _) => record_maintenance(recording, &self.address, task, result).await,
+                (None, TaskResult::Failed(cause)) => record_by_destination(&self.address, task, cause).await,
+                (None, TaskResult::Succeeded | TaskResult::OldDamage(_)) => Ok(()),
             }
         });
         if let TaskResult::Failed(_) = result {

@@ -159,6 +159,11 @@ impl Profile {
         &self.secret
     }
 
+    /// Whether both profiles have the same S3 endpoint.
+    pub fn has_endpoint_of(&self, other: &Profile) -> bool {
+        self.s3_endpoint() == other.s3_endpoint()
+    }
+
     /// The file of certificate authorities, if a connection to the store reads one.
     pub fn ca_file(&self) -> Option<&Path> {
         let uses_tls = self.s3_endpoint().is_https || self.k2v_endpoint.as_ref().is_some_and(|k2v| k2v.is_https);

@@ -19,7 +19,7 @@ use trellis_env::{Env, secret_file};
 use trellis_mirror::Options;
 use trellis_mirror::backup::{Address, Destination, InitReport, Key, Repository};
 
-use super::destinations::Records;
+use super::destinations::{Records, has_stem};
 use super::init::summary;
 use super::keys::unused_name;
 use super::local::{self, FILES};
@@ -92,14 +92,21 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
     let timer = Timer::find(address, user, &record)?;
     let profiles = Profiles::read(address).await?;
     profiles.check_files(user, timer.is_some())?;
+    // A crontab cannot be inspected, and the node's files do not show which repository it prunes.
+    let is_scheduled = timer.as_ref().is_some_and(|timer| timer.is_scheduled);
+    // An existing timer may exclude the repository's bucket.
+    if !is_scheduled {
+        profiles.check_provider(&endpoints)?;
+    }
     let key_file = FILES.key_file();
     let installed_key = PrivateFile::open(&key_file)?;
+    if installed_key.is_none() {
+        check_key_is_unneeded(&records, given_key.map(|_| place.as_str()))?;
+    }
     let source_key = select_key(given_key, &key_file, installed_key.is_some())?;
 
     let destination = Destination::new(&Env::real(), address, profiles.provider.as_ref(), Options::default())?;
     let mut init = Repository::init(destination.clone(), source_key).await?;
-    // A crontab cannot be inspected, and the node's files do not show which repository it prunes.
-    let is_scheduled = timer.as_ref().is_some_and(|timer| timer.is_scheduled);
     let repository = Repository::open(destination, Key::read(source_key)?).await?;
     let has_snapshots = check_snapshots(&repository, is_scheduled || is_confirmed).await?;
 
@@ -125,7 +132,7 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
     }
     let access_key = profiles.write(&endpoints, user, &mut steps, &mut init.notes).await?;
     register(&records, &record, &place).await?;
-    for other in records.own().filter(|other| !other.writes_to(&place)) {
+    for other in nightly_records(&records).filter(|other| !other.writes_to(&place)) {
         let destination = other.destination.as_deref().unwrap_or_default();
         init.notes.push(format!("This node also backs up to {destination}."));
     }
@@ -165,6 +172,28 @@ async fn register(records: &Records, name: &str, destination: &str) -> CliResult
     Ok(())
 }
 
+/// The records of this node's nightly backups.
+fn nightly_records(records: &Records) -> impl Iterator<Item = &BackupReport> {
+    records.own().filter(|record| has_stem(&record.name, RECORD))
+}
+
+/// Fails if a schedule of this node needs the missing key file, which another key must not replace. `unlocked` is the
+/// destination whose key the caller has given.
+fn check_key_is_unneeded(records: &Records, unlocked: Option<&str>) -> Result<(), String> {
+    // All schedules share one key, so the key of any of their repositories is the missing one.
+    if unlocked.is_some_and(|destination| nightly_records(records).any(|record| record.writes_to(destination))) {
+        return Ok(());
+    }
+    match nightly_records(records).find_map(|record| record.destination.as_ref()) {
+        Some(destination) => Err(format!(
+            "{} is missing, but this node's backup to {destination} needs it; restore that file, or first end the backup with \
+             `trellis backup stop`",
+            quoted(&FILES.key_file())
+        )),
+        None => Ok(()),
+    }
+}
+
 /// The file that has or gets the repository's key. The schedule uses `installed`, which is never replaced.
 fn select_key<'p>(given: Option<&'p Path>, installed: &'p Path, is_installed: bool) -> Result<&'p Path, Failure> {
     let Some(given) = given else { return Ok(installed) };
@@ -173,8 +202,8 @@ fn select_key<'p>(given: Option<&'p Path>, installed: &'p Path, is_installed: bo
     }
     if is_installed && Key::read(given)? != Key::read(installed)? {
         return Err(format!(
-            "{} has another key than {}, and is not replaced, because a repository may depend on it; omit --key-file, or move \
-             that file away",
+            "{} has another key than {}, and is not replaced, because all of this node's destinations share it; set up a \
+             new repository without --key-file, or use a node that has no backup",
             quoted(installed),
             quoted(given)
         )

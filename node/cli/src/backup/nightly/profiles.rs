@@ -76,6 +76,24 @@ impl Profiles {
         self.source.as_ref().is_some_and(|source| source.access_key == id)
     }
 
+    /// Fails if the repository is in the cluster itself, which every run would reject.
+    pub(super) fn check_provider(&self, endpoints: &Endpoints) -> Result<(), Failure> {
+        let Some(provider) = &self.provider else { return Ok(()) };
+        let source = match &self.source {
+            Some(source) => source.clone(),
+            // The access key does not exist yet.
+            None => local::profile(SOURCE, endpoints, "unused", "unused")?,
+        };
+        if provider.has_endpoint_of(&source) {
+            let name = &provider.name;
+            return Err(format!(
+                "the profile {name} has the endpoint of this node; back up to a disk or another store"
+            )
+            .into());
+        }
+        Ok(())
+    }
+
     /// Fails if the schedule, which runs as `user`, could not read a file that a profile names.
     pub(super) fn check_files(&self, user: User, is_sandboxed: bool) -> Result<(), Failure> {
         for (profile, is_new) in [(&self.source, false), (&self.provider, self.needs_provider)] {

@@ -6,10 +6,10 @@ use clap::Args;
 use serde::Serialize;
 use trellis_mirror::backup::Address;
 
-use super::RECORD;
 use super::unit::{self, Unit};
+use super::{RECORD, nightly_records};
 use crate::CliResult;
-use crate::backup::destinations::{Records, has_stem};
+use crate::backup::destinations::Records;
 use crate::backup::local;
 use crate::backup::record::destination_of;
 use crate::mirror::{Failure, block_on};
@@ -80,8 +80,7 @@ async fn stop(address: &Address, destination: &str) -> Result<Report, Failure> {
 async fn remove_records(destination: &str, had_timer: bool) -> Result<Vec<String>, Failure> {
     let mut node = local::connect().await?;
     let records = Records::read(&mut node).await?;
-    let nightly = || records.own().filter(|record| has_stem(&record.name, RECORD));
-    let matching = nightly().filter(|record| record.writes_to(destination));
+    let matching = nightly_records(&records).filter(|record| record.writes_to(destination));
     let names: Vec<String> = matching.map(|record| record.name.clone()).collect();
     for name in &names {
         node.delete(&format!("/v1/backups/{name}")).await?;

@@ -6,10 +6,11 @@ use std::process::{Command, Stdio};
 
 use trellis_mirror::backup::Address;
 
+use crate::backup::keys::unused_name;
 use crate::backup::local::FILES;
 use crate::joining::service::{self, resolve, run};
 use crate::terminal::admin::SYSTEM_CONFIG;
-use crate::terminal::output::quoted;
+use crate::terminal::output::{note, quoted};
 
 const UNITS: &str = "/etc/systemd/system";
 const STEM: &str = "trellis-snapshot";
@@ -116,10 +117,7 @@ impl Unit {
         if self.state() == "enabled" {
             texts.push(run("systemctl", &["cat", &self.service()])?);
         }
-        let entries = fs::read_dir(self.drop_ins()).into_iter().flatten().flatten();
-        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-        paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
-        paths.sort();
+        let mut paths = self.drop_in_files();
         paths.push(ENVIRONMENT_FILE.into());
         for path in paths {
             texts.push(String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned());
@@ -127,13 +125,33 @@ impl Unit {
         Ok(texts.iter().rev().find_map(|text| last_value(text, self.variable())))
     }
 
-    /// Disables the timer, interrupts any run, and removes the setup's drop-in. The operator's drop-ins stay.
+    /// The drop-ins, in the order in which systemd reads them.
+    fn drop_in_files(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.drop_ins()).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
+        paths.sort();
+        paths
+    }
+
+    /// Disables the timer, and interrupts any run. The next destination can get this unit, and must not inherit its options,
+    /// so the setup's drop-in is removed, and the operator's are renamed.
     pub(super) fn stop(&self) -> Result<(), String> {
         run("systemctl", &["disable", "--now", &self.timer()])?;
         run("systemctl", &["stop", &self.service()])?;
-        let path = self.drop_in();
-        if fs::read_to_string(&path).is_ok_and(|text| text.starts_with(DROP_IN_HEADER)) {
-            fs::remove_file(&path).map_err(|error| format!("cannot remove {}: {error}", quoted(&path)))?;
+        for path in self.drop_in_files() {
+            let failure = |error| format!("cannot remove {}: {error}", quoted(&path));
+            if fs::read_to_string(&path).is_ok_and(|text| text.starts_with(DROP_IN_HEADER)) {
+                fs::remove_file(&path).map_err(failure)?;
+                continue;
+            }
+            let is_taken = |extension: &str| path.with_extension(extension).symlink_metadata().is_ok();
+            let renamed = path.with_extension(unused_name("stopped", is_taken));
+            fs::rename(&path, &renamed).map_err(failure)?;
+            note(format!(
+                "The options of this backup are kept in {}, which systemd ignores.",
+                quoted(&renamed)
+            ));
         }
         run("systemctl", &["daemon-reload"]).map(drop)
     }

@@ -109,6 +109,27 @@ fn damage_is_a_warning_until_the_newest_snapshot_is_intact() {
     node.backup(0, "prune ./usb --keep-daily 1");
     assert!(succeeds(&night));
     assert_eq!(node.backups("old_damage"), [Value::Null]);
+
+    fs::remove_dir_all(disk.path().join("usb/snapshots")).unwrap();
+    node.backup(1, "check ./usb");
+    assert_eq!(node.problem_subjects(), ["snapshots.check"]);
+}
+
+#[test]
+fn setup_does_not_replace_the_missing_key_of_another_destination() {
+    let disk = tempfile::tempdir().unwrap();
+    let node = Machine::start(&disk, &OLD_FIRST_KEY);
+    let night = node.schedule("./usb");
+    node.backup(0, "init ./other --key-file other.key");
+    fs::rename(node.path("backup.key"), disk.path().join("moved.key")).unwrap();
+    for arguments in ["./other --key-file other.key", "./new"] {
+        assert!(
+            node.backup(1, &format!("init {arguments} --nightly"))
+                .contains("usb needs it")
+        );
+    }
+    node.backup(0, "init ./usb --key-file moved.key --nightly");
+    assert!(succeeds(&night));
 }
 
 #[test]
@@ -140,5 +161,13 @@ fn setup_rejects_a_profile_that_the_schedule_would_not_use_as_given() {
         "{error}"
     );
     assert_eq!(node.read("backup.conf"), stored);
+
+    fs::remove_file(node.path("backup.conf")).unwrap();
+    fs::write(
+        node.path(".aws/config"),
+        profile("secret", "").replace("https:", "http:"),
+    )
+    .unwrap();
+    assert!(node.backup(1, init).contains("has the endpoint of this node"));
     assert!(node.backups("name").is_empty() && !node.path("backup.key").exists());
 }
