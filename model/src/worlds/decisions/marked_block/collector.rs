@@ -232,9 +232,11 @@ impl Cluster {
         let node = self.nodes[0];
         let view = self.view(node.stage);
         let forced_if = |condition: bool| if condition { view.hi } else { LayoutVersion::default() };
-        let damaged = forced_if(node.stage == Stage::Forced);
+        // The permit precedes the lock, so a force may follow it.
+        let query = self.query.as_ref()?;
+        let damaged = forced_if(query.stage == Stage::Forced);
         require(may_delete_blocks::<MutantRules>(damaged, forced_if(node.has_scanned)))?;
-        let unused = self.query.as_ref()?.evidence.unused()?;
+        let unused = query.evidence.unused()?;
         require(unused.holds::<MutantRules>(ReferenceState::Marked(mark), view))?;
         findings.require(KEEPS_NEEDED, self.history.needed == 0);
         self.remove_file(findings);
