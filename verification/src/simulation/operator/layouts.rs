@@ -129,11 +129,12 @@ impl Operator<'_> {
         if self.stopped_nodes().is_empty() {
             return Ok(());
         }
-        let is_complete = self.members().len() == newest(&self.console().1).members.len();
-        let nodes = if is_complete {
+        let size = newest(&self.console().1).members.len();
+        let nodes = if self.members().len() == size {
             self.members()
         } else {
-            self.with_new_nodes(&[])
+            // The survivors of a larger cluster may be too few, because no node re-enters a partition during a migration.
+            self.filled_to(size.max(self.world.params.first_members()), &[])
         };
         self.force_onto(&nodes).await?;
         self.world.counters.count("operator: a stalled migration was forced");
