@@ -78,11 +78,16 @@ impl Destination {
         assert!(self.hidden.values().all(|since| night < since + CYCLE), "night {night}");
 
         self.uploaded += summary.added_bytes;
-        let stored: u64 = files(&self.disk.path("backup")).iter().map(|file| size(file)).sum();
+        let total = |area: &str| files(&self.disk.path(area)).iter().map(|file| size(file)).sum::<u64>();
+        let packs = total("backup/packs");
+        let metadata = total("backup") - packs;
         let lasting = VIDEO_BYTES * (1 + self.found.len() as u64) + night * 2 * NOTE_BYTES;
+        let data = lasting + kept * DUMP_BYTES;
+        assert!(packs * 10 <= data * 12, "night {night}: {packs} bytes in packs");
+        // Each move rewrites the catalogue.
         assert!(
-            stored * 10 <= (lasting + kept * DUMP_BYTES) * 12,
-            "night {night}: {stored} bytes"
+            metadata * 100 <= data * 3,
+            "night {night}: {metadata} bytes of metadata"
         );
         let uploaded = self.uploaded;
         assert!(
