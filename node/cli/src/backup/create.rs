@@ -46,12 +46,22 @@ pub(crate) struct Create {
     exclude: Vec<String>,
     /// Read at most this much data to check the repository, such as 2GiB. The default is 256MiB for a bucket, and no limit
     /// for a directory.
-    #[arg(long, value_name = "SIZE", requires = "record", value_parser = units::parse_size)]
+    #[arg(long, value_name = "SIZE", requires = "record", value_parser = parse_check_limit)]
     check_limit: Option<u64>,
     #[command(flatten)]
     record: RecordArgs,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+/// A pack has up to 8 MiB of data, so a smaller limit would exclude it from every check.
+fn parse_check_limit(text: &str) -> Result<u64, String> {
+    match units::parse_size(text).map_err(|error| error.to_string())? {
+        1..10_000_000 => {
+            Err("expected at least 10MB, which fits any pack, or 0 to check only the sizes of files".to_owned())
+        }
+        limit => Ok(limit),
+    }
 }
 
 /// The result of the check that precedes a recorded run.
@@ -171,4 +181,15 @@ fn format_check(check: &CheckOutcome) -> Vec<String> {
         ));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_limit_fits_a_pack_or_is_zero() {
+        let limits = ["0", "8MiB", "10MB"].map(|text| parse_check_limit(text).ok());
+        assert_eq!(limits, [Some(0), None, Some(10_000_000)]);
+    }
 }
