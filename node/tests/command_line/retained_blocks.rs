@@ -8,7 +8,8 @@ use std::thread;
 use serde_json::Value;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{arguments, fails, json, ok, start_dev, status, text};
+use super::generated::Servers;
+use super::support::{arguments, fails, json, ok, start_dev, status, text, trellis};
 
 const FREE: &str = "repair free-retained --yes-lose-data";
 
@@ -46,10 +47,38 @@ fn retained_blocks_are_reported_until_an_operator_frees_them() {
 
     let unconfirmed = fails(1, &arguments(&dirs[1], "repair free-retained"));
     assert!(unconfirmed.contains("--yes-lose-data") && warns(), "{unconfirmed}");
-    let freed = json(&arguments(&dirs[1], &format!("{FREE} --json")));
+    let mut freed = Value::Null;
+    dev.wait_until("the recovery has ended", || {
+        let output = trellis(&arguments(&dirs[1], &format!("{FREE} --json")))
+            .output()
+            .unwrap();
+        freed = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        output.status.success()
+    });
     assert!(freed["bytes"].as_u64().unwrap() >= 80_000, "{freed}");
     assert!(!warns());
     assert!(run(1, FREE).contains("has no retained blocks"));
+}
+
+#[test]
+fn freeing_is_rejected_until_the_node_has_recovered() {
+    let servers = Servers::generate(4, 8);
+    let dir = servers.path("node-1");
+    let mut nodes = [1, 2, 3, 4].map(|number| servers.start(number));
+    nodes[0].wait_until("all nodes are connected", || servers.connected(1) == 3);
+    let lost = format!("--lost {} --lost {}", servers.id(3), servers.id(4));
+    let [_first, second, third, fourth] = nodes;
+    third.kill();
+    fourth.kill();
+    ok(&arguments(&dir, "layout config --replication-factor 2"));
+    let force = "layout force --epoch 1 --allow-recently-seen --version 2 --yes-lose-data";
+    ok(&arguments(&dir, &format!("{force} {lost}")));
+
+    // Without the second node, the reconciliation has no quorum.
+    second.kill();
+    ok(&arguments(&dir, "repair reconcile"));
+    let rejected = fails(1, &arguments(&dir, FREE));
+    assert!(rejected.contains("still recovering"), "{rejected}");
 }
 
 #[test]

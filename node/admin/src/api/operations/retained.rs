@@ -16,7 +16,14 @@ pub struct FreedBlocks {
 
 /// Ends the retention in all partitions of this node.
 pub(crate) async fn free(context: &AdminContext) -> Result<FreedBlocks, AdminError> {
-    let freed = trellis_cluster::free_retained(context.coordinator()).await;
+    let coordinator = context.coordinator();
+    // Until then, the operator cannot know which objects are given up.
+    if coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some() {
+        let message = "this node is still recovering from a forced layout, so `trellis repair lost` is incomplete and \
+                       nothing was changed; keep all nodes running, and retry when `trellis status` shows no recovery";
+        return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+    }
+    let freed = trellis_cluster::free_retained(coordinator).await;
     let bytes = freed.map_err(|error| {
         let message = format!("cannot free all retained blocks ({error}); check `trellis status`, and retry");
         admin_error(StatusCode::SERVICE_UNAVAILABLE, message)

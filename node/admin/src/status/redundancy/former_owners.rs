@@ -85,7 +85,10 @@ fn summary(report: Option<&HandoverReport>, nodes: &[NodeStatus]) -> String {
     let other_reasons = [
         (report.awaits_sync, "the new owners have not all finished copying"),
         (report.is_retained, "a forced layout may have lost some of it"),
-        (report.is_checking, "the owners are still verifying their copies"),
+        (
+            report.is_checking,
+            "the owners are still verifying their copies, or deleted blocks are still in their grace period",
+        ),
     ];
     reasons.extend(
         other_reasons
