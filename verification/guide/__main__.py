@@ -208,14 +208,14 @@ class Journey:
         first, second = status(self.home)["backups"]
         require(first["complete_as_of_ms"] and second["complete_as_of_ms"], "a destination has no complete run")
         timer = f"trellis-snapshot@{second['name']}.timer"
-        require(self.home.run(f"systemctl is-enabled {timer}").strip() == "enabled", "the second timer is not enabled")
+        require(self.home.run(f"sudo systemctl is-enabled {timer}").strip() == "enabled", "the second timer is not enabled")
         (stop,) = Section(SCHEDULE, "Change the destination").blocks()
         drop_ins = f"/etc/systemd/system/trellis-snapshot@{second['name']}.service.d"
         self.home.append(f"{drop_ins}/override.conf", "[Service]\nExecStartPost=\n")
         self.home.run(stop.replace(first["destination"], second["destination"]))
         left = [path.name for path in self.home.path(drop_ins).iterdir()]
         require(left == ["override.stopped"], f"the next destination would inherit {left}")
-        require(self.home.run(f"systemctl is-enabled {timer}").strip() == "disabled", "the second timer is still enabled")
+        require(self.home.run(f"sudo systemctl is-enabled {timer}").strip() == "disabled", "the second timer is still enabled")
         self.require_complete_backup(self.home)
 
     def restore_objects(self) -> None:
