@@ -33,7 +33,14 @@ export async function checkTrafficAndMap(page, endpoints) {
 async function checkLastBackup(page) {
   const { card } = tools(page, "");
   const started = Date.now() - 3 * 3600 * 1000;
-  const none = { destination: null, node: null, complete_as_of_ms: null, checked_ms: null, old_damage: null, errors: [] };
+  const none = {
+    destination: null,
+    node: null,
+    complete_as_of_ms: null,
+    checked_ms: null,
+    old_damage: null,
+    errors: [],
+  };
   const errors = [{ task: "create", failed_ms: started, cause: "<b>unplugged</b>" }];
   await page.route("**/v1/status", async (route) => {
     const status = await (await route.fetch()).json();
