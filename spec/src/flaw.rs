@@ -1006,6 +1006,10 @@ flaws! {
     ScrubRemovesFiles,
     /// After a forward jump, a single node collects blocks by its clock only once it has run for a grace period.
     JumpEndsGrace,
+    /// An upload whose row a forced layout has lost may have been completed with versioning.
+    LostUploadUnversioned,
+    /// An upload whose row a forced layout has lost may have a completion in flight.
+    LostUploadUnfenced,
 }
 
 /// Selects the guards that are removed from the protocols.

@@ -13,6 +13,7 @@
 mod idle;
 mod unused;
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use idle::IdlePeriods;
@@ -114,6 +115,27 @@ impl Upload {
             }
             UploadState::Open | UploadState::Completing(_) => AbortStep::Abort,
             UploadState::Completed(_) | UploadState::Aborted => AbortStep::Finished,
+        }
+    }
+
+    /// The row that the collector assumes for an upload whose row a forced layout has lost. `until` is the latest deadline of
+    /// a request that started before the force.
+    ///
+    /// No completion can claim an absent row, so the upload is final. Its object may exist, with or without versioning, and an
+    /// earlier completion may still write it.
+    pub fn lost<R: Rules>(until: u64) -> Self {
+        let is_versioned = !R::has_flaw(Flaw::LostUploadUnversioned);
+        let header = is_versioned.then(|| (Upload::VERSIONED.into(), String::new()));
+        Upload {
+            initiated_ms: 0,
+            initiator: String::new(),
+            headers: header.into_iter().collect(),
+            state: UploadState::Aborted,
+            until: if R::has_flaw(Flaw::LostUploadUnfenced) {
+                0
+            } else {
+                until
+            },
         }
     }
 

@@ -16,6 +16,7 @@
 //! | `G` | Collects its parts. |
 //! | `P`, `D` | Overwrites or deletes the object, without versioning. |
 //! | `E` | Enables versioning. |
+//! | `F` | Forces a layout that loses the upload's row. |
 
 use std::collections::BTreeMap;
 
@@ -52,6 +53,7 @@ pub(super) struct Rows {
     is_versioned: bool,
     is_acknowledged: bool,
     is_collected: bool,
+    is_lost: bool,
     actors: Vec<Progress>,
 }
 
@@ -257,6 +259,7 @@ impl System for Rows {
             is_versioned: false,
             is_acknowledged: false,
             is_collected: false,
+            is_lost: false,
             actors: vec![Progress::Waiting; actors],
         }
     }
@@ -265,6 +268,7 @@ impl System for Rows {
         let name = match letter {
             'X' => "abort",
             'G' => "collector",
+            'F' => "operator",
             'P' | 'D' | 'E' => "client",
             _ => "completion",
         };
@@ -277,6 +281,13 @@ impl System for Rows {
             (Progress::Waiting, 'E') => {
                 self.is_versioned = true;
                 "enable versioning"
+            }
+            (Progress::Waiting, 'F') => {
+                // Requests treat an absent row like a final one, and every change of the row fails.
+                self.upload = Upload::lost::<MutantRules>(self.upload.deadline());
+                self.writer = None;
+                self.is_lost = true;
+                "lose the upload's row"
             }
             (Progress::Waiting, 'P' | 'D') if self.is_versioned => return None,
             (Progress::Waiting, 'P' | 'D') => {
@@ -317,7 +328,7 @@ impl System for Rows {
         };
         findings.require(
             ABORT_IS_FINAL,
-            self.upload.state != UploadState::Aborted || !self.has_object(),
+            self.is_lost || self.upload.state != UploadState::Aborted || !self.has_object(),
         );
         findings.require(KEEPS_PARTS, !self.is_collected || !self.has_object());
         Some(description)

@@ -134,6 +134,11 @@ impl RecoveryState {
         self.state().is_some_and(|state| until_us <= state.record.deadline_us)
     }
 
+    /// The latest deadline that [predates the force](Self::predates_force); `None` if no layout was forced.
+    pub(crate) fn deadline_us(&self) -> Option<u64> {
+        self.state().map(|state| state.record.deadline_us)
+    }
+
     pub fn losses(&self) -> LossRecords<'_> {
         LossRecords::of(&self.layouts)
     }

@@ -87,19 +87,21 @@ impl<'a> Usage<'a> {
     /// Whether the rows that could prove the version of a reference dead are lost.
     fn is_undecidable(&self, reference: &BlockReference) -> bool {
         let (versions, key) = (&self.versions, &reference.owner.key);
-        let has_row = versions
-            .rows
-            .keys_in_all_shards(key)
-            .iter()
-            .any(|key| self.has_live_row(key));
+        let is_stored = |key: &RowKey| {
+            let keys = versions.rows.keys_in_all_shards(key);
+            keys.iter().any(|key| self.has_live_row(key))
+        };
+        let has_row = is_stored(key);
         let is_key_damaged =
             |key: &RowKey| self.damaged_keys.contains(&object_key_of(key)) || has_row && self.is_in_lost_bucket(key);
         if !matches!(reference.owner.placement, Placement::Upload(_)) {
             return is_key_damaged(key);
         }
-        versions.rows.upload_of(key).is_some_and(is_key_damaged)
+        let upload = versions.rows.upload_of(key);
+        let has_absent_row = !has_row || upload.is_some_and(|upload| !is_stored(upload));
+        upload.is_some_and(is_key_damaged)
             || versions.has_lost_metadata(key)
-            || !has_row && self.has_incomplete_object
+            || has_absent_row && self.has_incomplete_object
     }
 
     /// Whether a forced layout has lost the row of this key's bucket. That is no deletion of the objects in it.

@@ -12,7 +12,7 @@ use trellis_spec::register::{Accepted, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, NeededBy, Row, Upload, VersionId, VersionedKey, bucket_of};
 use trellis_spec::trace::{Record, UploadVerdictStep};
 
-use super::lost_parts::may_be_lost_part;
+use super::lost_parts::{lost_upload, may_be_lost_part};
 use super::notices::is_named;
 use super::queue::Wait;
 use super::rate_limit::Speed;
@@ -247,7 +247,11 @@ impl Collector {
     async fn finished_upload(&self, upload: &Address) -> Result<Option<(Upload, u64)>, ClusterError> {
         self.state.lock().steps += 1;
         let found = self.coordinator.read_live(upload.clone()).await?;
-        let Some(row) = found.as_ref().and_then(Row::upload) else {
+        let row = match found {
+            Some(found) => found.upload().cloned(),
+            None => lost_upload(&self.coordinator, upload).await?,
+        };
+        let Some(row) = &row else {
             return Ok(None);
         };
         let verdict = upload_verdict::<NodeRules>(row);

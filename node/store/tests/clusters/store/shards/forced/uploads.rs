@@ -1,4 +1,5 @@
-//! Multipart uploads whose completion was interrupted before a [forced layout](trellis_spec::layout::Forced).
+//! Multipart uploads whose completion was interrupted before a [forced layout](trellis_spec::layout::Forced), or whose
+//! row it has lost.
 
 use trellis_cluster::Target;
 use trellis_env::simulation::Simulation;
@@ -6,8 +7,9 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::scan::UploadId;
-use trellis_spec::register::Content;
-use trellis_spec::row::{Upload, UploadState, VersionId};
+use trellis_s3api::store::versions::DeleteObject;
+use trellis_spec::register::{Content, OpId};
+use trellis_spec::row::{BlockName, Upload, UploadState, VersionId};
 use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::index::BucketIndex;
 use trellis_store::common::support::CoordinatorExt;
@@ -73,4 +75,38 @@ fn an_abort_finds_the_version_whose_attempt_log_is_lost() {
         loss.await.unwrap();
         disaster.assert_abort_keeps_the_object(&upload).await;
     });
+}
+
+#[test]
+fn parts_of_an_upload_without_a_row_stay_as_long_as_its_object() {
+    for is_versioned in [false, true] {
+        Simulation::run(3, move |simulation| async move {
+            let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
+            if is_versioned {
+                disaster.cluster.configure(Versioning::Enabled, None).await;
+            }
+            let name = key("a");
+            let upload = disaster.cluster.start_upload("a").await;
+            let part = disaster.cluster.upload_part("a", &upload, 1, &block("a")).await;
+            disaster.cluster.complete("a", &upload, &[part]).await;
+            // A tombstone without an operation stands for an absent row.
+            let id = parse_upload_id(&upload).unwrap();
+            let row = BucketIndex::of(&disaster.cluster.bucket).upload(&name, id);
+            let coordinator = disaster.store().coordinator.clone();
+            let loss = coordinator.write_row(&row, OpId::default(), Content::Tombstone, u64::MAX);
+            loss.await.unwrap();
+            disaster.fail_and_force().await;
+            disaster.reconcile().await;
+            disaster.cluster.sleep(2 * COLLECTION_TIME).await;
+            assert_eq!(disaster.get("a").await, Ok(block("a")));
+
+            // With versioning, the version remains below a delete marker.
+            let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+            let deletion = (disaster.store()).delete_object(origin, bucket, &name, DeleteObject::default());
+            deletion.await.unwrap();
+            disaster.cluster.sleep(2 * COLLECTION_TIME).await;
+            let is_kept = disaster.surviving_blocks().contains(&BlockName::of(&block("a")));
+            assert_eq!(is_kept, is_versioned);
+        });
+    }
 }
