@@ -61,7 +61,7 @@ fn binary_contains_no_mutants_or_seeded_bugs() {
 
 /// Guards that have no function in `spec`, because they concern how a replica combines the rules. The model and the
 /// node's driver each implement them.
-const DRIVER_GUARDS: [(&str, &str); 7] = [
+const DRIVER_GUARDS: [(&str, &str); 9] = [
     (
         "PullDoesNotWedge",
         "a replica adopts the view of the node that pulls before it responds",
@@ -78,6 +78,8 @@ const DRIVER_GUARDS: [(&str, &str); 7] = [
     ("CutUnsynced", "a replica syncs its share before it confirms it"),
     ("TrimUnlocked", "a trim holds the lock of its block"),
     ("SyncUnlocked", "a sync looks for a block's files under its lock"),
+    ("InSyncTrustsMark", "a collector queries the owners even if in sync"),
+    ("LiveReferenceNotAdopted", "a collector stores a listed live reference"),
 ];
 
 #[test]
