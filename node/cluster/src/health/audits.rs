@@ -34,6 +34,7 @@ impl StatusServer<'_> {
 /// Queries the storage nodes for their audits, unless all of them have already ended.
 #[boxed]
 pub async fn poll_audits(coordinator: &Coordinator) {
+    coordinator.recovery.retry_store();
     let progress = &coordinator.replica.repairs().recovery;
     let forced = coordinator.recovery.now().forced;
     if progress.audited_everywhere() >= forced || coordinator.recovery.needs_audit() {

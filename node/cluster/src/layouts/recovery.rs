@@ -47,6 +47,8 @@ struct Record {
 #[derive(Default)]
 struct State {
     record: Record,
+    /// Whether the last attempt to persist `record` has failed.
+    is_unstored: bool,
     usage_scan: UsageScanRecord,
     /// The number of times that an operator has requested a reconciliation since the process started.
     requests: u64,
@@ -199,12 +201,22 @@ impl RecoveryState {
         }
     }
 
+    /// Persists the record if that has failed. The replies about this node's audit are based on the stored record, and
+    /// other nodes keep blocks until it shows the end of the audit.
+    pub(crate) fn retry_store(&self) {
+        if let Some(state) = self.state().filter(|state| state.is_unstored) {
+            self.store(state);
+        }
+    }
+
     /// Persists the record. A failure is tolerated, because a full disk needs the garbage collection that the record
     /// allows.
-    fn store(&self, state: MutexGuard<'_, State>) {
+    fn store(&self, mut state: MutexGuard<'_, State>) {
         let batch = vec![(Bytes::from_static(KEY), Change::Put(encode(&state.record)))];
-        if let Err(error) = self.layouts.rows.apply_within(batch, SpaceClass::Upkeep) {
-            tracing::warn!(%error, "cannot record the progress of the reconciliation; it is repeated after a restart");
+        let result = self.layouts.rows.apply_within(batch, SpaceClass::Upkeep);
+        let had_failed = std::mem::replace(&mut state.is_unstored, result.is_err());
+        if let Some(error) = result.err().filter(|_| !had_failed) {
+            tracing::warn!(%error, "cannot record the progress of the reconciliation; retrying");
         }
         drop(state);
         self.changes.changed();

@@ -313,3 +313,25 @@ fn the_concurrent_checks_of_the_audit_share_one_rate_limit() {
         assert!(steps >= OBJECTS, "{steps}");
     });
 }
+
+#[test]
+fn end_of_the_recovery_is_recorded_once_a_full_disk_has_space() {
+    Simulation::run(1, |simulation| async move {
+        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        disaster.fail_and_force().await;
+        disaster.reconcile().await;
+        let node = disaster.client_node;
+        let coordinator = disaster.store().coordinator.clone();
+        assert!(coordinator.recovery.request());
+        disaster.cluster.rows[node].set_full(true);
+        coordinator.recovery.finish(coordinator.recovery.run(), 0);
+        coordinator.recovery.finish_audit(coordinator.recovery.run());
+        disaster.cluster.sleep(COLLECTION_TIME).await;
+        disaster.cluster.rows[node].set_full(false);
+        disaster.cluster.sleep(COLLECTION_TIME).await;
+
+        disaster.restart(node);
+        let recovery = &disaster.store().coordinator.recovery;
+        assert!(!recovery.now().is_pending() && !recovery.needs_audit());
+    });
+}
