@@ -29,6 +29,7 @@ const FILES: &[(&str, &[u8])] = files![
     "chart.js"
     "compare.js"
     "configuration.js"
+    "confirm.js"
     "console.css"
     "copy.js"
     "counts.js"

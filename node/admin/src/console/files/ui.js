@@ -11,6 +11,10 @@ export const html = htm.bind(h);
 /** A polled value is stale once it is older than this many intervals. */
 const STALE_AFTER_POLLS = 3;
 const NAMES_SHOWN = 10;
+/** The default double-click interval of Windows and macOS. */
+const ARMED_AFTER_MS = 500;
+
+let dialogsOpened = 0;
 
 /**
  * @template T
@@ -181,11 +185,38 @@ export function useDialog() {
   return { dialog, open, close };
 }
 
+/** The button that confirms a destructive action. It is disabled for a moment after it appears and whenever `about` changes,
+ * so that a click or a key press that was meant for its predecessor does nothing. Without `onClick`, it submits its form.
+ * @param {{ about?: unknown, disabled?: boolean, onClick?: () => unknown, children?: any }} props
+ */
+export function ConfirmButton({ about, disabled, onClick, children }) {
+  const question = useMemo(() => ({}), [about]);
+  const [armedFor, arm] = useState({});
+  useEffect(() => {
+    const timer = setTimeout(() => arm(question), ARMED_AFTER_MS);
+    return () => clearTimeout(timer);
+  }, [question]);
+  return html`<button type=${onClick ? "button" : "submit"} class="danger" disabled=${disabled || armedFor !== question} onClick=${onClick}>
+    ${children}
+  </button>`;
+}
+
+/** The first click of a double-click can put another button under the pointer, so the second one must not reach it.
+ * @param {MouseEvent} event
+ */
+export function ignoreRepeatedClick(event) {
+  if (event.detail < 2 || !(event.target instanceof Element) || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
 /** A window in front of the page. Escape closes it, and the focus goes back to where it was.
  * @param {{ title: any, onClose: (event: Event) => void, children?: any, isWide?: boolean, isPane?: boolean }} props
  */
 export function Dialog({ title, onClose, children, isWide, isPane }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  // Each question of `confirmed` is a separate tree, whose `useId` would repeat the IDs of the page.
+  const titleId = useMemo(() => `dialog-title-${++dialogsOpened}`, []);
   useEffect(() => {
     const before = document.activeElement;
     element.current?.showModal();
@@ -193,9 +224,9 @@ export function Dialog({ title, onClose, children, isWide, isPane }) {
       if (before instanceof HTMLElement) before.focus();
     };
   }, []);
-  return html`<dialog ref=${element} class=${isPane ? "pane" : isWide ? "wide" : ""} aria-labelledby="dialog-title" onClose=${onClose}>
+  return html`<dialog ref=${element} class=${isPane ? "pane" : isWide ? "wide" : ""} aria-labelledby=${titleId} onClose=${onClose} onClickCapture=${ignoreRepeatedClick}>
     <header>
-      <h2 id="dialog-title">${title}</h2>
+      <h2 id=${titleId}>${title}</h2>
       <button type="button" class="quiet" aria-label="Close" onClick=${onClose}>✕</button>
     </header>
     ${children}
@@ -227,7 +258,11 @@ export function FormDialog({ title, button, isDanger, isWide, staysOpen, save, o
       <${Problem} error=${error} />
       <footer>
         <button type="button" onClick=${close}>Cancel</button>
-        <button class=${isDanger ? "danger" : "primary"} disabled=${isBusy}>${button}</button>
+        ${
+          isDanger
+            ? html`<${ConfirmButton} disabled=${isBusy}>${button}<//>`
+            : html`<button class="primary" disabled=${isBusy}>${button}</button>`
+        }
       </footer>
     </form>
   <//>`;
