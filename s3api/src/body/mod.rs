@@ -216,6 +216,14 @@ impl Body {
         self.add_hasher(algorithm);
     }
 
+    /// Computes `algorithm` instead of the default checksum. Call it before reading the body.
+    pub(crate) fn replace_default_checksum(&mut self, algorithm: Algorithm) {
+        debug_assert!(self.expected.checksum.is_none(), "a declared checksum must be verified");
+        self.requested.clear();
+        self.hashers.retain(|hasher| hasher.algorithm() != Algorithm::Crc64Nvme);
+        self.also_compute(algorithm);
+    }
+
     fn add_hasher(&mut self, algorithm: Algorithm) {
         if self.hashers.iter().all(|hasher| hasher.algorithm() != algorithm) {
             self.hashers.push(algorithm.hasher());

@@ -30,7 +30,7 @@ pub struct PartInfo {
     pub etag: Etag,
     /// When the part was stored.
     pub modified: Timestamp,
-    /// The checksums that were computed, starting with the one that the client requested.
+    /// The checksums that were computed, starting with the one that the client requested for the part or its upload.
     pub checksums: Vec<Checksum>,
     /// The response headers that describe the encryption. They are not persisted, so only a newly stored part has them.
     #[serde(skip)]
@@ -93,8 +93,9 @@ pub fn prepare_part(upload: &UploadInfo, body: &mut Body) -> Result<(), StoreErr
             expected.name().to_lowercase(),
             declared.name().to_lowercase()
         ))),
-        Some(_) | None => {
-            body.also_compute(expected);
+        Some(_) => Ok(()),
+        None => {
+            body.replace_default_checksum(expected);
             Ok(())
         }
     }

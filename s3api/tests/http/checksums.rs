@@ -83,6 +83,25 @@ async fn objects_keep_the_requested_checksum_algorithm() {
 }
 
 #[tokio::test]
+async fn parts_without_a_declared_checksum_return_that_of_their_upload() {
+    let server = Server::start().await;
+    assert_eq!(server.put("/bucket/source", "part").await.status, 200);
+    for algorithm in Algorithm::ALL {
+        let initiate = Request::new("POST", "/bucket/a?uploads").header("x-amz-checksum-algorithm", algorithm.name());
+        let id = initiate.send(&server).await.element("UploadId").unwrap();
+        let path = format!("/bucket/a?partNumber=1&uploadId={id}");
+        let uploaded = server.put(&path, "part").await;
+        let copy = Request::new("PUT", &path).header("x-amz-copy-source", "bucket/source");
+        let copied = copy.send(&server).await;
+        for returned in Algorithm::ALL {
+            let expected = (returned == algorithm).then(|| checksum(algorithm, b"part"));
+            assert_eq!(uploaded.header(returned.header()), expected.as_deref(), "{uploaded:?}");
+            assert_eq!(copied.element(returned.element()), expected, "{}", copied.text());
+        }
+    }
+}
+
+#[tokio::test]
 async fn parts_have_the_checksum_of_their_upload() {
     let server = Server::start().await;
     for (algorithm, kind) in Algorithm::ALL
