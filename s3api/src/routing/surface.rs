@@ -50,6 +50,9 @@ const CLOSING: &str = "\
   `x-amz-cf-id`. It must also cover the header of a [search](../use/search.md). A
   [proxy](../deploy/reverse-proxy.md#signature-errors) may change `Accept-Encoding` and remove `Expect`.
 - **Response headers** are spelled as on AWS over HTTP/1.1: `ETag` and `Content-Length`, but `x-amz-` names in lower case.
+- **Non-ASCII metadata** is returned as it was sent, in UTF-8, whereas AWS encodes it according to RFC 2047. Some clients,
+  such as Rust's `object_store`, cannot read such an object. An unsigned value that is not UTF-8, such as a browser's
+  `Content-Disposition`, is converted from ISO 8859-1.
 - **Regions.** Unless `s3.region` is set, requests can be signed for any region, and responses name `us-east-1`.
 - **Addressing.** Path-style requests always work. Virtual-hosted-style requests work for `BUCKET.localhost`,
   `BUCKET.s3.localhost` and subdomains of `s3.domain`. For [other domains](../use/clients.md#addressing-style), errors name

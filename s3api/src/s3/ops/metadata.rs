@@ -1,25 +1,30 @@
 //! Conversion between object metadata and the headers of requests and responses.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use hyper::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES, HeaderMap,
-    HeaderName,
+    HeaderName, HeaderValue,
 };
 
 use super::{acl, tagging};
 use crate::auth::chunked;
 use crate::http::error::{Code, S3Error};
-use crate::http::headers::text;
+use crate::http::headers::{find, text};
 use crate::object::{Metadata, STANDARD, STORAGE_CLASSES, USER_METADATA_MAX_BYTES};
 
 const USER_PREFIX: &str = "x-amz-meta-";
 
 /// Parses the metadata of a new object from the request headers.
 pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
-    let field = |name: &str| text(headers, name).map(|text| text.map(str::to_owned));
+    let field = |name: &str| {
+        let value = find(headers, name).filter(|value| !value.is_empty())?;
+        Some(decode(value).into_owned())
+    };
     let user = user_metadata(headers)?;
-    let redirect = field("x-amz-website-redirect-location")?;
+    // Policy conditions see this header only if it is UTF-8, so no other encoding may be stored.
+    let redirect = text(headers, "x-amz-website-redirect-location")?.map(str::to_owned);
     if redirect.as_ref().is_some_and(|location| {
         !["/", "http://", "https://"]
             .iter()
@@ -29,17 +34,25 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
     Ok(Metadata {
-        content_type: field("content-type")?,
-        cache_control: field("cache-control")?,
-        content_disposition: field("content-disposition")?,
-        content_encoding: content_encoding(headers)?,
-        content_language: field("content-language")?,
-        expires: field("expires")?,
+        content_type: field("content-type"),
+        cache_control: field("cache-control"),
+        content_disposition: field("content-disposition"),
+        content_encoding: content_encoding(headers),
+        content_language: field("content-language"),
+        expires: field("expires"),
         website_redirect_location: redirect,
         storage_class: storage_class(headers)?,
         user,
         internal: parse_acl_and_tags(headers)?,
     })
+}
+
+/// Decodes a value as UTF-8 if possible, and otherwise as ISO 8859-1, in which browsers send headers.
+fn decode(value: &HeaderValue) -> Cow<'_, str> {
+    match std::str::from_utf8(value.as_bytes()) {
+        Ok(text) => Cow::Borrowed(text),
+        Err(_) => Cow::Owned(value.as_bytes().iter().copied().map(char::from).collect()),
+    }
 }
 
 /// The ACL and the tags of a new object, as entries of the internal metadata ([`Metadata::internal`]).
@@ -59,17 +72,13 @@ fn storage_class(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
 }
 
 /// The object's `Content-Encoding`, without `aws-chunked`, which applies only to the transfer.
-fn content_encoding(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
-    let values = headers.get_all("content-encoding").iter();
-    let values = values.map(|value| std::str::from_utf8(value.as_bytes()));
-    let values: Vec<&str> = values
-        .collect::<Result<_, _>>()
-        .map_err(|_| S3Error::with(Code::InvalidArgument, "The Content-Encoding header is not valid UTF-8."))?;
+fn content_encoding(headers: &HeaderMap) -> Option<String> {
+    let values: Vec<Cow<'_, str>> = headers.get_all("content-encoding").iter().map(decode).collect();
     let codings = values.iter().flat_map(|codings| codings.split(','));
     let stored: Vec<&str> = codings
         .filter(|coding| !coding.trim().is_empty() && !chunked::is_coding(coding.trim()))
         .collect();
-    Ok((!stored.is_empty()).then(|| stored.join(",").trim().to_owned()))
+    (!stored.is_empty()).then(|| stored.join(",").trim().to_owned())
 }
 
 fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
@@ -82,16 +91,7 @@ fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Erro
         else {
             continue;
         };
-        let values = headers
-            .get_all(name)
-            .iter()
-            .map(|value| std::str::from_utf8(value.as_bytes()));
-        let values: Vec<&str> = values.collect::<Result<_, _>>().map_err(|_| {
-            S3Error::with(
-                Code::InvalidArgument,
-                format!("The metadata header {name} is not valid UTF-8."),
-            )
-        })?;
+        let values: Vec<Cow<'_, str>> = headers.get_all(name).iter().map(decode).collect();
         user.insert(user_name.to_owned(), values.join(","));
     }
     let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -131,7 +131,6 @@ pub(crate) fn to_headers(metadata: &Metadata) -> impl Iterator<Item = (HeaderNam
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderValue;
     use proptest::prelude::{prop_assert_eq, proptest};
 
     use super::*;
@@ -177,6 +176,21 @@ mod tests {
         let big = "x".repeat(2048);
         let error = user_metadata(&headers(&[("x-amz-meta-c", &big)])).unwrap_err();
         assert_eq!(error.code, Code::MetadataTooLarge);
+    }
+
+    #[test]
+    fn values_that_are_not_utf_8_are_decoded_as_iso_8859_1() {
+        let parse_header = |name| {
+            let value = HeaderValue::from_bytes(b"/Gr\xfc\xdfe").unwrap();
+            parse(&HeaderMap::from_iter([(HeaderName::from_static(name), value)]))
+        };
+        for name in ["content-type", "content-encoding", "x-amz-meta-name"] {
+            let metadata = parse_header(name).unwrap();
+            let returned = to_headers(&metadata).find(|(returned, _)| returned.as_str() == name);
+            assert_eq!(returned.unwrap().1, "/Grüße", "{name}");
+        }
+        let error = parse_header("x-amz-website-redirect-location").unwrap_err();
+        assert_eq!(error.code, Code::InvalidArgument);
     }
 
     #[test]

@@ -6,9 +6,11 @@ mod content_addressed;
 mod copies;
 mod deletes;
 
-use crate::common::{Request, Server};
+use tokio::io::AsyncWriteExt;
 
-async fn send(server: &Server, method: &str, path: &str, headers: &[(&str, &str)]) -> crate::common::Response {
+use crate::common::{Request, Response, Server};
+
+async fn send(server: &Server, method: &str, path: &str, headers: &[(&str, &str)]) -> Response {
     let request = Request::new(method, path);
     headers
         .iter()
@@ -173,7 +175,7 @@ async fn completions_obey_their_conditions() {
 }
 
 impl Server {
-    async fn put_owned(&self, path: String) -> crate::common::Response {
+    async fn put_owned(&self, path: String) -> Response {
         self.put(&path, "x").await
     }
 }
@@ -415,4 +417,21 @@ async fn listings_apply_page_limits_and_delimiters() {
         list("list-type=2&max-keys=5000").await.element("MaxKeys").as_deref(),
         Some("1000")
     );
+}
+
+#[tokio::test]
+async fn file_name_that_a_browser_sends_in_iso_8859_1_is_returned_in_utf_8() {
+    let server = Server::start().await;
+    let disposition = "attachment; filename=\"Grüße.pdf\"";
+    let request = Request::new("PUT", "/bucket/a")
+        .presigned(&server, 60)
+        .unsigned("content-disposition", disposition)
+        .unsigned("connection", "close");
+    let text = String::from_utf8(request.bytes(&server.address.to_string())).unwrap();
+    let latin_1: Vec<u8> = text.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
+    let mut stream = server.connect().await;
+    stream.write_all(&latin_1).await.unwrap();
+    assert_eq!(Response::read(&mut stream).await.status, 200);
+    let download = server.get("/bucket/a").await;
+    assert_eq!(download.header("content-disposition"), Some(disposition));
 }
