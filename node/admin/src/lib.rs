@@ -53,7 +53,7 @@ pub use api::access::tokens::{NewToken, Scope, TokenSecret, TokenSummary};
 pub use api::buckets::configuration::{BucketConfiguration, BucketGrant};
 pub use api::buckets::discard::DiscardVersion;
 pub use api::buckets::documents::{BucketDocuments, ConfirmLifecycle, Documents};
-pub use api::buckets::exposure::Exposure;
+pub use api::buckets::exposure::{Exposure, Unblocked};
 pub use api::buckets::exposure::{NewPublicAccessBlock, public_access_blocked_message};
 pub use api::buckets::items::{DeleteItems, DeletedItems, ItemCursor};
 pub use api::buckets::purge::{PurgePage, PurgeRequest, not_purgeable_message};

@@ -270,6 +270,11 @@ fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) 
     if ["ExpiredToken", "InvalidToken"].contains(&error.code) {
         return admin_error(StatusCode::UNAUTHORIZED, error.message);
     }
+    // The signature of such a key cannot be verified, so the caller is not told which of the causes applies.
+    if error.code == "InvalidAccessKeyId" {
+        let message = "the access key is disabled, has expired or does not exist; check it, or ask an operator";
+        return admin_error(error.status, message.to_owned());
+    }
     let exposed_key = error.message.strip_prefix(EXPOSED_KEY);
     let Some((id, _)) = exposed_key.and_then(|rest| rest.split_once(',')) else {
         return admin_error(error.status, error.message);

@@ -60,6 +60,8 @@ pub struct Finding {
     pub is_partial: bool,
     /// The rule that allows the requests.
     pub source: String,
+    /// The condition keys of the bucket policy that can decide a request. Empty unless the access is partial.
+    pub depends_on: BTreeSet<String>,
 }
 
 /// A caller in one bucket.
@@ -153,6 +155,10 @@ impl Surveyor<'_> {
                         prefix: prefix.to_owned(),
                         is_partial,
                         source,
+                        depends_on: match is_partial {
+                            true => self.varying_keys(operation, prefix),
+                            false => BTreeSet::new(),
+                        },
                     };
                     if !findings.iter().any(|earlier| earlier.includes(&finding)) {
                         findings.push(finding);
@@ -176,6 +182,23 @@ impl Surveyor<'_> {
         }
         let in_bucket = prefixes.into_iter().filter(|prefix| prefix.starts_with(root));
         in_bucket.take(PREFIXES_MAX).collect()
+    }
+
+    /// The condition keys of the bucket policy that can decide a request under the prefix.
+    fn varying_keys(&self, operation: &Operation, prefix: &str) -> BTreeSet<String> {
+        let Some(policy) = self.rules.parsed_policy() else {
+            return BTreeSet::new();
+        };
+        let resource = match operation.is_on_objects {
+            true => format!("{}/{prefix}", self.bucket.name),
+            false => self.bucket.name.to_string(),
+        };
+        // A separate evaluation leaves the budget of the decisions untouched.
+        let evaluation = self.evaluation(Bound::Lower, BTreeSet::new());
+        let facts = SurveyFacts::new(self.principal.as_ref(), &evaluation);
+        (operation.actions.iter())
+            .flat_map(|action| policy.varying_keys(&self.caller, action, &resource, &facts))
+            .collect()
     }
 
     /// The rule that allows every request under the prefix, with every identity.

@@ -45,6 +45,11 @@ pub fn public_through(bucket: &BucketInfo, settings: &Settings) -> Vec<PublicThr
     causes.map(|(cause, _)| cause).collect()
 }
 
+/// The public access block that is in effect.
+pub fn public_access_block(bucket: &BucketInfo, settings: &Settings) -> PublicAccessBlock {
+    settings.rules(bucket).block
+}
+
 /// Whether the public access block overrides the permission for [`EVERYONE`] and a public policy.
 pub fn blocks_public_access(bucket: &BucketInfo, settings: &Settings) -> bool {
     settings.rules(bucket).block.restrict_buckets

@@ -1,8 +1,13 @@
 //! Explains the access decision for a request without sending it.
 
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use super::ObjectStore;
 use crate::access::acl::ACL;
 use crate::access::actions::{self, LIST_BUCKETS, ResourceKind, UPLOAD_ACTIONS};
+use crate::access::facts::{Facts, Key, Source};
 use crate::access::identity::{Context, ContextFacts, Identity, Session};
 use crate::access::policy::PolicyQuery;
 use crate::access::policy::identity::Query;
@@ -21,6 +26,14 @@ pub struct Explanation {
     pub is_allowed: bool,
     /// The statement, grant or other rule that decides.
     pub reason: String,
+    /// The condition keys that the decision has tested, and whose values depend on the client, such as `aws:SourceIp`.
+    pub tested_keys: BTreeSet<String>,
+}
+
+/// Facts that record the lookups for [`Explanation::tested_keys`].
+struct RecordedFacts<'f> {
+    facts: &'f dyn Facts,
+    tested_keys: RefCell<BTreeSet<String>>,
 }
 
 /// A request in an existing bucket, with everything that its decision depends on.
@@ -56,7 +69,10 @@ pub async fn explain(
     let delegation = store.delegation(caller).await?;
     let global = |query, is_granted| {
         let request = Request::Global { query, is_granted };
-        Explanation::from(decide(Some(&identity), &request, &ContextFacts::new(context)))
+        let facts = ContextFacts::new(context);
+        let facts = RecordedFacts::new(&facts);
+        let decision = decide(Some(&identity), &request, &facts);
+        facts.explain(&decision)
     };
     if action
         .get(..4)
@@ -129,25 +145,53 @@ impl BucketCheck<'_> {
                 None => Subject::None,
             },
         });
+        let facts = RecordedFacts::new(&facts);
         match decide(Some(&self.identity), &request, &facts) {
             Decision::Denied(reason) if !reason.is_explicit() && UPLOAD_ACTIONS.contains(&action) => {
                 let mut explanation = self.explain("PutObject", kind);
                 if explanation.is_allowed {
                     explanation.reason += ", but only for the caller's own uploads";
                 }
+                explanation.tested_keys.extend(facts.tested_keys.take());
                 explanation
             }
-            decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => decision.into(),
+            decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => facts.explain(&decision),
         }
     }
 }
 
-impl From<Decision<'_>> for Explanation {
-    fn from(decision: Decision<'_>) -> Explanation {
+impl<'f> RecordedFacts<'f> {
+    fn new(facts: &'f dyn Facts) -> RecordedFacts<'f> {
+        RecordedFacts {
+            facts,
+            tested_keys: RefCell::default(),
+        }
+    }
+
+    fn explain(&self, decision: &Decision<'_>) -> Explanation {
         Explanation {
             is_allowed: matches!(decision, Decision::Allowed(_)),
             reason: decision.to_string(),
+            tested_keys: self.tested_keys.take(),
         }
+    }
+}
+
+impl Facts for RecordedFacts<'_> {
+    fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
+        use Source::{Caller, CallerArn, CallerKind, CallerName, Date, Epoch, Never};
+        let depends_on_client = match key {
+            Key::Known(known) => !matches!(
+                known.source,
+                Caller | CallerArn | CallerKind | CallerName | Date | Epoch | Never
+            ),
+            Key::RequestTag(_) => true,
+            Key::ExistingTag(_) | Key::Claim(_) => false,
+        };
+        if depends_on_client {
+            self.tested_keys.borrow_mut().insert(key.to_string());
+        }
+        self.facts.values(key)
     }
 }
 
@@ -155,6 +199,7 @@ fn denial(reason: &str) -> Explanation {
     Explanation {
         is_allowed: false,
         reason: reason.to_owned(),
+        tested_keys: BTreeSet::new(),
     }
 }
 

@@ -371,6 +371,9 @@ pub struct RightSummary {
     pub name: String,
     /// Whether the key may write and delete objects, in addition to reading and listing them.
     pub writes: bool,
+    /// Whether the key has been deleted, so that the permission has no effect. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
 }
 
 /// A change to the permissions of an access key in a bucket.

@@ -318,6 +318,7 @@ fn plan_bucket(
                 key: existing.owner.clone(),
                 name: existing.owner_name.clone(),
                 writes: true,
+                deleted: false,
             });
         }
     }

@@ -201,7 +201,12 @@ fn execute(current: &mut CurrentState, step: Edit) {
 
 fn permission_of(key: String, writes: bool) -> RightSummary {
     let name = String::new();
-    RightSummary { key, name, writes }
+    RightSummary {
+        key,
+        name,
+        writes,
+        deleted: false,
+    }
 }
 
 /// Plans and executes a file, checks that a second run changes nothing, and returns the diff.

@@ -114,6 +114,11 @@ impl Check {
             let decision: AccessDecision = node.post(&check_path(&id), &request).await?;
             let verdict = if decision.allowed { "allowed" } else { "denied" };
             admin.print(&decision, |decision| format!("{verdict}: {}", decision.reason))?;
+            for name in &decision.depends_on {
+                note(format!(
+                    "the decision can depend on {name}; set it with --context {name}=VALUE"
+                ));
+            }
             if decision.allowed {
                 Ok(())
             } else {
@@ -179,7 +184,10 @@ pub(super) async fn change_attachments(
             action: ADMIN_ACTION.to_owned(),
             ..AccessCheck::default()
         };
-        if let Ok(AccessDecision { allowed: false, reason }) = node.post(&check_path(key), &request).await {
+        if let Ok(AccessDecision {
+            allowed: false, reason, ..
+        }) = node.post(&check_path(key), &request).await
+        {
             note(format!("warning: {key} is an operator, but {reason}"));
         }
     }

@@ -46,6 +46,11 @@ impl Identity {
         warnings
     }
 
+    /// Whether a policy of this caller depends on its name, such as through `aws:username`.
+    pub fn is_identified_by_name(&self) -> bool {
+        !self.name.is_empty() && self.needs(None, |needs| needs.caller_name)
+    }
+
     pub(in crate::access) fn has_any_policy(&self) -> bool {
         self.readable().next().is_some()
     }

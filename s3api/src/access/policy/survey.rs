@@ -1,5 +1,7 @@
 //! Matches a statement against the set of requests of a [survey](crate::access::survey).
 
+use std::collections::BTreeSet;
+
 use super::{Effect, Policy, Principal, Selection, Statement};
 use crate::access::budget::{Bound, Meter, Survey};
 use crate::access::condition::Condition;
@@ -39,6 +41,28 @@ impl Policy {
             .map(|pattern| pattern.fixed_prefix())
             .collect()
     }
+
+    /// The condition keys that can make a statement apply to only some requests of a survey.
+    pub(in crate::access) fn varying_keys(
+        &self,
+        caller: &Caller,
+        action: &str,
+        resource: &str,
+        facts: &dyn Facts,
+    ) -> BTreeSet<String> {
+        let meter = Meter::new(facts);
+        let Some(survey) = meter.survey() else {
+            return BTreeSet::new();
+        };
+        (self.statements.iter())
+            .filter(|statement| statement.covers(action) && statement.match_caller(caller) != Match::Never)
+            .filter(|statement| statement.match_resources(survey, resource, &meter) != Match::Never)
+            .flat_map(|statement| &statement.conditions)
+            .flat_map(Condition::keys)
+            .filter(|key| !survey.is_constant(key))
+            .map(Key::to_string)
+            .collect()
+    }
 }
 
 impl Statement {
@@ -49,16 +73,11 @@ impl Statement {
             (Bound::Upper, Effect::Allow) | (Bound::Lower, Effect::Deny) => Match::Maybe,
             (Bound::Upper, Effect::Deny) | (Bound::Lower, Effect::Allow) => Match::Always,
         };
-        let match_resource = |pattern: &Pattern| {
-            let patterns = survey.substitute(pattern, meter).into_iter();
-            let matches = patterns.map(|pattern| survey.match_resource(&pattern, resource, meter));
-            matches.max().unwrap_or(Match::Never)
-        };
         let address = self.label.as_ptr().addr();
         let is_skipped = survey.skipped.lock().contains(&address);
         let applies = !is_skipped
             && self.match_caller(caller) >= required
-            && self.resources.best_match(match_resource) >= required
+            && self.match_resources(survey, resource, meter) >= required
             && (self.conditions.iter()).all(|condition| survey.match_condition(condition, meter) >= required);
         let (patterns, is_personal) = (&self.resources.items, |pattern: &Pattern| {
             pattern.keys().any(Key::is_personal)
@@ -68,6 +87,14 @@ impl Statement {
             survey.personal.lock().insert(address, texts.join(" and "));
         }
         applies
+    }
+
+    fn match_resources(&self, survey: &Survey, resource: &str, meter: &Meter<'_>) -> Match {
+        self.resources.best_match(|pattern| {
+            let patterns = survey.substitute(pattern, meter).into_iter();
+            let matches = patterns.map(|pattern| survey.match_resource(&pattern, resource, meter));
+            matches.max().unwrap_or(Match::Never)
+        })
     }
 
     fn match_caller(&self, caller: &Caller) -> Match {

@@ -67,6 +67,29 @@ impl Principal {
         }
         Vec::from_iter(warnings)
     }
+
+    /// The name by which its policies identify it. A key that inherits policies shares its parent's name on purpose.
+    fn policy_name(&self) -> Option<&str> {
+        let identity = self.identities.first()?;
+        (identity.is_identified_by_name() && !identity.inherits).then_some(identity.name.as_str())
+    }
+
+    /// Describes each of the `others` that policies identify by the same name.
+    pub(super) fn namesake_warnings(&self, others: &[Principal]) -> Vec<String> {
+        let Some(name) = self.policy_name() else {
+            return Vec::new();
+        };
+        let is_namesake = |other: &&Principal| other.id() != self.id() && other.policy_name() == Some(name);
+        let describe = |other: &Principal| {
+            format!(
+                "the keys {} and {} are both named {name}, so they have the same aws:username and share the folders that \
+                 it selects; rename one of them",
+                self.id(),
+                other.id()
+            )
+        };
+        others.iter().filter(is_namesake).map(describe).collect()
+    }
 }
 
 /// Reads all access keys and roles.

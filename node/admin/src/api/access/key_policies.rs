@@ -23,6 +23,8 @@ use crate::status::context::AdminContext;
 pub const ADMIN_ACTION: &str = "admin:*";
 /// The action whose decision also depends on the trust policy of a role.
 const ASSUME_ROLE_ACTION: &str = "sts:AssumeRole";
+/// The condition keys that describe the connection of a client.
+const CONNECTION_KEYS: [&str; 2] = ["aws:SecureTransport", "aws:SourceIp"];
 /// The condition keys whose values follow from the caller, so that a check cannot set them.
 const CALLER_KEYS: [&str; 5] = [
     "aws:groups",
@@ -81,6 +83,10 @@ pub struct AccessDecision {
     pub allowed: bool,
     /// The statement, grant or other rule that decides.
     pub reason: String,
+    /// The condition keys that a policy tests and that the check did not set, such as `aws:SourceIp`. A real request can
+    /// get another decision, depending on their values. Omitted if empty.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub depends_on: BTreeSet<String>,
 }
 
 impl AttachmentChange {
@@ -144,19 +150,6 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
     if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
         return Ok(to_json(&check_admin(context, &key, session).await?));
     }
-    if request.action.eq_ignore_ascii_case(ASSUME_ROLE_ACTION) {
-        let decision = |allowed, reason| to_json(&AccessDecision { allowed, reason });
-        match context
-            .identity()
-            .explain_assume_role(&key, &request.resource, &facts)
-            .await
-        {
-            Ok(None) => {}
-            Ok(Some(reason)) => return Ok(decision(true, reason)),
-            Err(IdentityError::Denied(reason)) => return Ok(decision(false, reason)),
-            Err(error) => return Err(error.into()),
-        }
-    }
     let explanation = explain(
         context.store(),
         &key,
@@ -166,10 +159,39 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
         &facts,
     )
     .await?;
-    Ok(to_json(&AccessDecision {
+    let mut decision = AccessDecision {
         allowed: explanation.is_allowed,
         reason: explanation.reason,
-    }))
+        depends_on: explanation.tested_keys,
+    };
+    if request.action.eq_ignore_ascii_case(ASSUME_ROLE_ACTION) {
+        let identity = context.identity();
+        match identity.explain_assume_role(&key, &request.resource, &facts).await {
+            Ok(None) => {}
+            Ok(Some(reason)) => (decision.allowed, decision.reason) = (true, reason),
+            Err(IdentityError::Denied(reason)) => (decision.allowed, decision.reason) = (false, reason),
+            Err(error) => return Err(error.into()),
+        }
+        let role_name = request.resource.rsplit('/').next().unwrap_or_default();
+        let roles = identity.roles().await?;
+        if let Some(role) = roles.iter().find(|role| role.name == role_name) {
+            decision.depends_on.extend(connection_keys_in(&role.trust_policy));
+        }
+    }
+    let is_given = |name: &str| request.context.keys().any(|given| given.eq_ignore_ascii_case(name));
+    decision.depends_on.retain(|name| !is_given(name));
+    Ok(to_json(&decision))
+}
+
+/// The [`CONNECTION_KEYS`] that a trust policy mentions.
+fn connection_keys_in(trust_policy: &str) -> Vec<String> {
+    let text = trust_policy.to_ascii_lowercase();
+    let is_mentioned = |name: &&str| text.contains(&name.to_ascii_lowercase());
+    CONNECTION_KEYS
+        .into_iter()
+        .filter(is_mentioned)
+        .map(str::to_owned)
+        .collect()
 }
 
 async fn check_admin(
@@ -195,5 +217,6 @@ async fn check_admin(
         reason: result
             .err()
             .unwrap_or_else(|| "the access key is an operator".to_owned()),
+        depends_on: BTreeSet::new(),
     })
 }

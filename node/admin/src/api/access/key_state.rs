@@ -32,7 +32,7 @@ pub struct KeyDetails {
     pub limit: Option<String>,
     /// The roles that the key can assume.
     pub assumable_roles: Vec<KeyReport>,
-    /// Describes each `Deny` in the key's policies that cannot match.
+    /// Describes each `Deny` in the key's policies that cannot match, and a name that another key or user has too.
     pub warnings: Vec<String>,
 }
 
@@ -48,6 +48,8 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
     let (mut principals, directory) = tokio::try_join!(callers::principals(context), callers::directory(context))?;
     let mut keys: Vec<KeyReport> = principals.iter().map(|principal| principal.report.clone()).collect();
     let report = find(&keys, id)?;
+    let principal = principals.iter().find(|principal| principal.id() == id);
+    let warnings = principal.map(|own| [own.warnings(directory), own.namesake_warnings(&principals)].concat());
     principals.retain(|principal| principal.id() == id || principal.assumed_by.iter().any(|key| key == id));
     let mut permissions = permissions::in_all_buckets(context, &principals).await?;
     permissions.retain(|permission| permission.key == id);
@@ -55,10 +57,10 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
     let attachments = context.store().all_attachments().await?;
     let attachments = attachments.into_iter().find(|(other, _)| other == id);
     let Attachments { inline, limit, .. } = attachments.unwrap_or_default().1;
-    let (own, roles): (Vec<_>, Vec<_>) = principals.into_iter().partition(|principal| principal.id() == id);
+    let roles = principals.into_iter().filter(|principal| principal.id() != id);
     Ok(to_json(&KeyDetails {
-        assumable_roles: roles.into_iter().map(|role| role.report).collect(),
-        warnings: own.first().map(|own| own.warnings(directory)).unwrap_or_default(),
+        assumable_roles: roles.map(|role| role.report).collect(),
+        warnings: warnings.unwrap_or_default(),
         inline_policies: inline.into_keys().collect(),
         limit,
         report,

@@ -64,6 +64,9 @@ pub struct EffectiveAccess {
     pub source: String,
     /// The role that the key must assume first, if any.
     pub through_role: Option<String>,
+    /// The condition keys of the bucket policy that can decide a request, such as `aws:SourceIp`. Omitted if empty.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub depends_on: BTreeSet<String>,
 }
 
 /// Everyone who can use a bucket.
@@ -126,7 +129,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
         object_access(&grants, bucket).partition(|(id, _)| id == EVERYONE);
     let permissions = in_bucket(&principals, bucket, &settings, &key_grants, now_ms).await;
     let public_acls = honors_public_acls(bucket, &settings);
-    let mut public = combine(survey::in_bucket(&[], "", bucket, &settings));
+    let mut public = anonymous_access(bucket, &settings);
     public.extend(
         public_grants
             .into_iter()
@@ -161,6 +164,11 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
     }))
 }
 
+/// The access that the settings of a bucket give to anonymous users.
+pub(crate) fn anonymous_access(bucket: &BucketInfo, settings: &Settings) -> Vec<EffectiveAccess> {
+    combine(survey::in_bucket(&[], "", bucket, settings))
+}
+
 /// The access that the ACLs of objects give, by the ID of the key or role.
 fn object_access(grants: &ObjectGrants, bucket: &BucketInfo) -> impl Iterator<Item = (String, EffectiveAccess)> {
     let mut by_id = BTreeMap::<String, EffectiveAccess>::new();
@@ -177,6 +185,7 @@ fn object_access(grants: &ObjectGrants, bucket: &BucketInfo) -> impl Iterator<It
             partial: true,
             source: format!("{OBJECT_ACL_SOURCE}, such as {:?}", objects.first),
             through_role: None,
+            depends_on: BTreeSet::new(),
         });
         if objects.changes_acls && !access.allows("write") {
             access.operations.push("write".to_owned());
@@ -280,17 +289,18 @@ async fn in_bucket(
 
 /// Combines the findings that differ only in their operation.
 fn combine(findings: Vec<Finding>) -> Vec<EffectiveAccess> {
-    let mut operations: BTreeMap<(String, bool, String), Vec<String>> = BTreeMap::new();
+    let mut operations: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for finding in findings {
-        let rule = (finding.prefix, finding.is_partial, finding.source);
+        let rule = (finding.prefix, finding.is_partial, finding.source, finding.depends_on);
         operations.entry(rule).or_default().push(finding.operation.to_owned());
     }
-    let describe = |((prefix, partial, source), operations)| EffectiveAccess {
+    let describe = |((prefix, partial, source, depends_on), operations)| EffectiveAccess {
         operations,
         prefix,
         partial,
         source,
         through_role: None,
+        depends_on,
     };
     operations.into_iter().map(describe).collect()
 }

@@ -5,9 +5,13 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
-use trellis_s3api::settings::exposure::{PublicThrough, blocks_public_access, honors_public_acls, public_through};
+use trellis_s3api::settings::Settings;
+use trellis_s3api::settings::exposure::{
+    PublicThrough, block_public_access, blocks_public_access, honors_public_acls, public_access_block, public_through,
+};
 use trellis_store::{PublicObjects, RightChange};
 
+use crate::api::access::permissions::{EffectiveAccess, anonymous_access};
 use crate::api::{buckets, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
@@ -23,6 +27,32 @@ pub struct Exposure {
     pub public_object: Option<String>,
     /// Whether the search for such an object timed out.
     pub search_timed_out: bool,
+    /// The access that the settings give to anonymous users. It includes a policy for specific networks, which does not
+    /// count as public, and which the public access block therefore leaves in effect.
+    #[serde(default)]
+    pub anonymous: Vec<EffectiveAccess>,
+    /// The enabled settings of the public access block.
+    #[serde(default)]
+    pub public_access_block: Vec<String>,
+    /// Whether these are all four settings.
+    #[serde(default)]
+    pub is_fully_blocked: bool,
+    /// The effect of lifting the block for the permission and the policy. Null if it blocks neither.
+    #[serde(default)]
+    pub unblocked: Option<Unblocked>,
+}
+
+/// A bucket without the settings of its public access block that concern the read permission and the policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Unblocked {
+    /// The remaining settings of the block, which concern ACLs.
+    pub public_access_block: Vec<String>,
+    /// The settings that would make the bucket public.
+    #[cfg_attr(test, schemars(with = "crate::schemas::PublicThrough"))]
+    pub public_through: Vec<PublicThrough>,
+    /// The access that anonymous users would have.
+    pub anonymous: Vec<EffectiveAccess>,
 }
 
 /// A request to replace the public access block of a bucket.
@@ -132,7 +162,12 @@ async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposur
         true => store.buckets.find_public_object(bucket).await?,
         false => PublicObjects::None,
     };
+    let block = public_access_block(bucket, &settings);
     Ok(Exposure {
+        anonymous: anonymous_access(bucket, &settings),
+        public_access_block: setting_names(block),
+        is_fully_blocked: block == PublicAccessBlock::ALL,
+        unblocked: unblocked(bucket, &settings),
         public_through: public_through(bucket, &settings),
         search_timed_out: objects == PublicObjects::Unknown,
         public_object: match objects {
@@ -140,6 +175,29 @@ async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposur
             PublicObjects::None | PublicObjects::Unknown => None,
         },
     })
+}
+
+fn unblocked(bucket: &BucketInfo, settings: &Settings) -> Option<Unblocked> {
+    let block = public_access_block(bucket, settings);
+    let remaining = PublicAccessBlock {
+        block_policy: false,
+        restrict_buckets: false,
+        ..block
+    };
+    if remaining == block {
+        return None;
+    }
+    // A smaller block cannot exceed the size limit of the settings.
+    let settings = settings.changed(&block_public_access(remaining))?;
+    Some(Unblocked {
+        public_access_block: setting_names(remaining),
+        public_through: public_through(bucket, &settings),
+        anonymous: anonymous_access(bucket, &settings),
+    })
+}
+
+fn setting_names(block: PublicAccessBlock) -> Vec<String> {
+    block.names().into_iter().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

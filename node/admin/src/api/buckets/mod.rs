@@ -328,6 +328,7 @@ fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSumm
         key: grant.key.0.clone(),
         name: key_name(&grant.key),
         writes: matches!(grant.access, Access::Write | Access::ReadWrite | Access::Full),
+        deleted: !keys.0.contains_key(grant.key.as_str()),
     };
     let key_grants = info.grants.iter().filter(|grant| grant.key.as_str() != EVERYONE);
     BucketSummary {

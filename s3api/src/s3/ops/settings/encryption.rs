@@ -31,6 +31,8 @@ use crate::store::{HeadObject, ObjectAddress, Reader};
 
 /// The maximum length of an SSE-KMS encryption context.
 const CONTEXT_MAX_BYTES: usize = 8 << 10;
+/// Makes PutBucketEncryption fail if the key does not exist. S3 accepts any key, and then rejects every upload.
+const VERIFY_KEY: &str = "x-trellis-verify-key";
 
 pub(crate) async fn handle(
     server: &ServerState,
@@ -46,7 +48,14 @@ pub(crate) async fn handle(
     let origin = request.origin()?;
     let (text, status) = if operation.method == "PUT" {
         let body = request.body.document(&request.headers, DOCUMENT_MAX_BYTES).await?;
-        (Some(Defaults::parse(&body)?.to_text()), StatusCode::OK)
+        let defaults = Defaults::parse(&body)?;
+        if let Some(name) = defaults.key_name()
+            && request.headers.get(VERIFY_KEY).is_some_and(|value| value == "true")
+            && server.store.cluster_key(&name, None).await?.is_none()
+        {
+            return Err(no_such_key(&name));
+        }
+        (Some(defaults.to_text()), StatusCode::OK)
     } else {
         (None, StatusCode::NO_CONTENT)
     };
