@@ -179,10 +179,16 @@ impl Field {
             (Field::Size | Field::Modified, _) => None,
             (Field::Key, _) => compare_text(object.key()),
             (Field::Header(_), _) if object.header(CUSTOMER_ALGORITHM).is_some() => None,
-            (Field::Header(name), _) => {
-                let default = (name == CONTENT_TYPE).then_some(DEFAULT_CONTENT_TYPE);
-                compare_text(object.header(name).or(default)?)
+            (Field::Header(name), _) if name == CONTENT_TYPE => {
+                let stored = object.header(name).unwrap_or(DEFAULT_CONTENT_TYPE);
+                // Clients append parameters such as `charset` unasked, so these count only if the query has some.
+                let has_parameters = matches!(literal, Literal::Text(operand) if operand.contains(';'));
+                match stored.split_once(';') {
+                    Some((media_type, _)) if !has_parameters => compare_text(media_type.trim_end()),
+                    Some(_) | None => compare_text(stored),
+                }
             }
+            (Field::Header(name), _) => compare_text(object.header(name)?),
             (Field::Tag(name), _) => compare_text(&tag_value(object.header(tags::HEADER)?, name)?),
         }
     }

@@ -81,6 +81,15 @@ fn an_object_without_a_content_type_has_the_default() {
 }
 
 #[test]
+fn parameters_of_a_content_type_count_only_if_the_query_has_some() {
+    let page = Photo(vec![(CONTENT_TYPE, "text/html ; charset=utf-8".to_owned())]);
+    assert!(matches("Content-Type = 'text/html'", &page));
+    assert!(matches("Content-Type = 'text/html ; charset=utf-8'", &page));
+    assert!(!matches("Content-Type != 'text/html'", &page));
+    assert!(!matches("Content-Type = 'text/html ; charset=utf-16'", &page));
+}
+
+#[test]
 fn only_the_metadata_of_an_sse_c_object_is_hidden() {
     let mut object = photo();
     object.0.push((CUSTOMER_ALGORITHM, "AES256".to_owned()));
