@@ -40,6 +40,11 @@ impl Summary {
             ("roll back", &totals.roll_back, "overwritten since then"),
             ("undelete", &totals.undelete, "deleted since then"),
             ("hide", &totals.hide, "no version from that time; gets a delete marker"),
+            (
+                "skip",
+                &totals.no_history,
+                "no history: written later, without versioning",
+            ),
             ("keep", &totals.keep, "no version from that time"),
             ("unchanged", &totals.unchanged, "same as then, or already restored"),
         ];
@@ -49,7 +54,7 @@ impl Summary {
         };
         let rows = groups.iter().filter(|(_, group, _)| group.objects > 0).map(row);
         let mut text = table(["ACTION", "OBJECTS", "SIZE", "REASON"], rows);
-        for (action, group, _) in groups.iter().take(3).filter(|(_, group, _)| group.objects > 0) {
+        for (action, group, _) in groups.iter().take(4).filter(|(_, group, _)| group.objects > 0) {
             text += &format!("\n\nTo {action}:");
             text.extend(group.sample.iter().map(|key| format!("\n  {key:?}")));
             let more = group.objects.saturating_sub(group.sample.len() as u64);
@@ -63,13 +68,17 @@ impl Summary {
     /// One line with the changes that were made.
     pub(super) fn result(&self) -> String {
         let totals = &self.totals;
-        format!(
+        let changed = format!(
             "Changed {}: {} rolled back, {} undeleted, {} hidden.",
             counted(totals.changes(), "object", "objects"),
             totals.roll_back.objects,
             totals.undelete.objects,
             totals.hide.objects
-        )
+        );
+        match totals.no_history.objects {
+            0 => changed,
+            skipped => format!("{changed} Skipped {} without history.", counted(skipped, "key", "keys")),
+        }
     }
 }
 

@@ -4,7 +4,8 @@ use std::ops::Bound;
 
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::Timestamp;
+use trellis_s3api::object::version::VersionId;
+use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::Page;
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_spec::register::Fetch;
@@ -19,6 +20,16 @@ pub(super) struct KeyHistory {
     pub(super) current: ListedVersion,
     /// The newest existing version that was written at or before that time.
     pub(super) earlier: Option<ListedVersion>,
+    /// Whether the oldest version that was listed is the null version.
+    is_oldest_null: bool,
+}
+
+impl KeyHistory {
+    /// Whether the key's state at that time is unknown. A null version replaces its predecessor without a trace, so a
+    /// later one does not show that the key did not exist.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.earlier.is_none() && self.is_oldest_null
+    }
 }
 
 /// Lists one page of versions, and returns each key for which that page shows the version at `restore_time`.
@@ -32,14 +43,26 @@ pub(super) async fn scan(
     limit: usize,
     ambiguous: &mut Vec<AmbiguousVersion>,
 ) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
-    let mut keys = Vec::new();
-    if let VersionBound::After(key, _) = &from {
-        // The previous page ended within this key, and had only versions that are too new.
-        let current = current_version(store, bucket, prefix, key).await?;
-        keys.extend(current.map(|current| KeyHistory { current, earlier: None }));
-    }
+    // The previous page may have ended within a key, and then had only versions of it that are too new.
+    let resumed = match &from {
+        VersionBound::After(key, last_listed) => {
+            let current = current_version(store, bucket, prefix, key).await?;
+            current.map(|current| (current, last_listed.clone()))
+        }
+        VersionBound::Key(_) => None,
+    };
     let scan = VersionScan::new(prefix.to_owned(), from, limit);
     let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
+    let mut keys = Vec::new();
+    if let Some((current, last_listed)) = resumed {
+        let has_older = entries.first().is_some_and(|first| first.key == current.key);
+        let is_oldest_null = !has_older && is_null_version(store, bucket, &current.key, &last_listed).await?;
+        keys.push(KeyHistory {
+            current,
+            earlier: None,
+            is_oldest_null,
+        });
+    }
     for version in entries {
         let last = keys.last_mut().filter(|last| last.current.key == version.key);
         if last.as_ref().is_some_and(|last| last.earlier.is_some()) {
@@ -62,11 +85,16 @@ pub(super) async fn scan(
             });
         }
         let earlier = has_existed.then(|| version.clone());
+        let is_oldest_null = version.version.is_null();
         match last {
-            Some(last) => last.earlier = earlier,
+            Some(last) => {
+                last.earlier = earlier;
+                last.is_oldest_null = is_oldest_null;
+            }
             None => keys.push(KeyHistory {
                 current: version,
                 earlier,
+                is_oldest_null,
             }),
         }
     }
@@ -108,6 +136,21 @@ async fn existed_at(
     let found = found.await?;
     let object = found.as_ref().and_then(|found| found.body.object());
     Ok(object.is_none_or(|object| written_ms(object) <= time.ms()))
+}
+
+/// Whether the position at which a listing resumes is that of the null version. It is a stamp even then.
+async fn is_null_version(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    key: &ObjectKey,
+    position: &VersionId,
+) -> Result<bool, StoreError> {
+    let stamp = stored_id(position)?.stamp();
+    let null_id = stored_id(&VersionId::null())?;
+    let found = store.objects.versions.find(bucket, key, Some(null_id), Fetch::Metadata);
+    Ok(found
+        .await?
+        .is_some_and(|null_version| Some(null_version.stamp) == stamp))
 }
 
 async fn current_version(

@@ -194,7 +194,15 @@ impl Restore<'_> {
 
     /// Restores one key. Returns `None` if the key had no object at the earlier time and has none now.
     async fn restore_key(&self, history: &KeyHistory) -> Result<Option<Outcome>, KeyFailure> {
-        let KeyHistory { current, earlier } = history;
+        let KeyHistory { current, earlier, .. } = history;
+        let now = || Timestamp::from_ms(self.store.coordinator.now_ms());
+        if history.is_unknown() {
+            return Ok(Some(Outcome {
+                change: Change::NoHistory,
+                bytes: current.object.as_ref().map_or(0, |object| object.size),
+                expiry: self.expiry(current, current.modified, now()).await,
+            }));
+        }
         let source = earlier.as_ref().filter(|earlier| earlier.object.is_some());
         let (change, object) = match (&current.object, source.and_then(|source| source.object.as_ref())) {
             (None, None) => return Ok(None),
@@ -207,9 +215,11 @@ impl Restore<'_> {
         if !self.request.dry_run && !matches!(change, Change::Keep | Change::Unchanged) {
             self.write(current, source).await?;
         }
-        let now = Timestamp::from_ms(self.store.coordinator.now_ms());
+        let now = now();
         let expiry = match (change, source) {
-            (Change::Keep | Change::Unchanged, _) => self.expiry(current, current.modified, now).await,
+            (Change::Keep | Change::NoHistory | Change::Unchanged, _) => {
+                self.expiry(current, current.modified, now).await
+            }
             (Change::RollBack | Change::Undelete, Some(source)) => self.expiry(source, now, now).await,
             (Change::Hide, _) | (_, None) => None,
         };

@@ -54,6 +54,9 @@ pub struct RestoreTotals {
     pub hide: RestoreGroup,
     /// Objects that did not exist at that time, and stay because of `keep_newer`.
     pub keep: RestoreGroup,
+    /// Keys that are left alone, because their oldest version is a later null version, which may have replaced an object.
+    #[serde(default)]
+    pub no_history: RestoreGroup,
     /// Objects that have not changed since that time, or are already restored.
     pub unchanged: RestoreGroup,
     /// The lifecycle rules that will expire objects which are current after the restore. A restore does not change the rules.
@@ -108,6 +111,7 @@ pub(super) enum Change {
     Undelete,
     Hide,
     Keep,
+    NoHistory,
     Unchanged,
 }
 
@@ -118,6 +122,7 @@ impl RestoreTotals {
             Change::Undelete => &mut self.undelete,
             Change::Hide => &mut self.hide,
             Change::Keep => &mut self.keep,
+            Change::NoHistory => &mut self.no_history,
             Change::Unchanged => &mut self.unchanged,
         };
         group.add(RestoreGroup {
@@ -143,6 +148,7 @@ impl RestoreTotals {
         self.undelete.add(page.undelete);
         self.hide.add(page.hide);
         self.keep.add(page.keep);
+        self.no_history.add(page.no_history);
         self.unchanged.add(page.unchanged);
         page.expiring.into_iter().for_each(|expiry| self.record_expiry(expiry));
         self.ambiguous.extend(page.ambiguous);
@@ -161,7 +167,7 @@ impl RestoreTotals {
 
     /// The number of objects in all groups.
     pub fn objects(&self) -> u64 {
-        self.changes() + self.keep.objects + self.unchanged.objects
+        self.changes() + self.keep.objects + self.no_history.objects + self.unchanged.objects
     }
 }
 

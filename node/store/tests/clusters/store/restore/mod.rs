@@ -1,5 +1,7 @@
 //! Point-in-time restore.
 
+mod null_versions;
+
 use std::ops::Bound;
 use std::time::Duration;
 
