@@ -26,6 +26,7 @@ pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
         role: choices.any(),
         no_role: choices.any(),
         zone: choices.any(),
+        former_zone: choices.any(),
         capacity_bytes: choices.any(),
         tags: choices.any(),
         host: choices.any(),

@@ -96,6 +96,7 @@ mod tests {
             problem: None,
             differs: None,
             replied_by: None,
+            former_zone: None,
         }
     }
 

@@ -215,6 +215,8 @@ pub struct NodeStatus {
     pub no_role: Option<NoRole>,
     /// The zone of the node. Empty if the node has no role.
     pub zone: String,
+    /// The last zone of a node that was removed from the layout. Null for any other node.
+    pub former_zone: Option<String>,
     /// The capacity that the layout assigns to the node; 0 for a gateway.
     pub capacity_bytes: u64,
     /// Free-form labels.

@@ -74,7 +74,12 @@ pub(crate) fn nodes(
             let name = names.get(&conflict.by).map(NodeName::to_string);
             name.unwrap_or_else(|| conflict.by.to_string())
         });
+        let last_membership = knowledge
+            .newest_first()
+            .find_map(|layout| layout.member(listed.name.id()));
+        let former_membership = last_membership.filter(|_| listed.member.is_none());
         NodeStatus {
+            former_zone: former_membership.map(|member| member.zone.clone()),
             replied_by,
             ..node_status(listed, no_role, peer)
         }
@@ -129,6 +134,7 @@ fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pe
         role: listed.member.map_or(NodeRole::None, |member| NodeRole::of(member.role)),
         no_role,
         zone: listed.member.map_or_else(String::new, |member| member.zone.clone()),
+        former_zone: None,
         capacity_bytes: listed.member.map_or(0, |member| member.role.capacity_bytes()),
         name: String::new(),
         tags: listed.member.map_or_else(Vec::new, Member::labels),
