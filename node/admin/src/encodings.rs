@@ -130,6 +130,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         former_owners: choices.any(),
         retained: choices.any(),
         joining: choices.any(),
+        staged_on: choices.any(),
         backups: choices.any(),
     }
 }

@@ -4,7 +4,7 @@ mod growth;
 
 use std::path::Path;
 
-use super::support::{Process, fails, free_ports, json, ok, spawn, status, text};
+use super::support::{Process, fails, free_ports, json, ok, spawn, status, text, trellis};
 
 /// The options for a machine: its data directory, ports, capacity and zone.
 fn machine(home: &Path, name: &str) -> Vec<String> {
@@ -151,6 +151,43 @@ fn up_and_two_joins_create_a_cluster_of_three_nodes() {
         repeated_up_error.contains("already exists and was not overwritten"),
         "{repeated_up_error}"
     );
+}
+
+#[test]
+fn unconfirmed_join_is_reported_by_every_node_until_it_is_applied() {
+    let home = tempfile::tempdir().unwrap();
+    let start = |name: &str, command: &[&str]| start(home.path(), name, command);
+    let data = |name: &str| home.path().join(name).join("data");
+    let status_of = |name: &str| status(&["--data", text(&data(name))]);
+    let (mut first, output) = start("home", &["up"]);
+    let (_second, _) = start("office", &["join", invitation(&output)]);
+    let (third, output) = start("garden", &["join", invitation(&output)]);
+    assert!(output.contains("The layout was not applied"), "{output}");
+    let garden = json(&["status", "--json", "--data", text(&data("garden"))]);
+    let garden_id = &garden["id"].as_str().unwrap()[..16];
+    let all_advise_apply = || {
+        ["home", "office", "garden"].into_iter().all(|name| {
+            let status = status_of(name);
+            let advice = status.lines().filter(|line| line.contains("staged but not applied"));
+            let commands = advice.filter_map(|line| line.split_once("trellis layout apply"));
+            let complete =
+                commands.filter(|(_, rest)| rest.contains(if name == "garden" { "--data" } else { garden_id }));
+            complete.count() == 2 && !status.contains("layout assign")
+        })
+    };
+    first.wait_until("every status names the missing step", all_advise_apply);
+
+    third.kill();
+    let config = home.path().join("garden").join("trellis.toml");
+    let mut third = spawn(&["server", "--config", text(&config)], &home.path().join("restart.log"));
+    third.wait_until("the node has restarted", || {
+        let mut command = trellis(&["node", "list", "--data", text(&data("garden"))]);
+        command.output().unwrap().status.success()
+    });
+    third.wait_until("every status names the step again", all_advise_apply);
+
+    ok(&["layout", "apply", "--data", text(&data("garden"))]);
+    first.wait_until("the advice has disappeared", || !status_of("home").contains("staged"));
 }
 
 #[test]

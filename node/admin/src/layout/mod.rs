@@ -26,6 +26,7 @@ use std::path::PathBuf;
 
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
+use trellis_cluster::health::joining::set_staged_roles;
 use trellis_cluster::{self as cluster, ElectError, ElectionResult, LayoutSnapshot};
 use trellis_config::Redundancy;
 use trellis_env::CollectTree;
@@ -118,7 +119,7 @@ pub fn stage(context: &AdminContext, mut change: ChangeRequest) -> Result<Staged
     staged
         .stage_request(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
         .map_err(bad_request)?;
-    staged.save(&staged_file(context)).map_err(internal_error)?;
+    save_staged(context, &staged)?;
     report_staged(&staged, &snapshot)
 }
 
@@ -127,7 +128,7 @@ pub fn revert(context: &AdminContext) -> Result<StagedReport, AdminError> {
     let snapshot = context.layouts();
     let _staging = context.lock_staged_changes();
     let staged = load_staged(context)?;
-    Staged::default().save(&staged_file(context)).map_err(internal_error)?;
+    save_staged(context, &Staged::default())?;
     report_staged(&staged, &snapshot)
 }
 
@@ -257,7 +258,7 @@ pub async fn history(context: &AdminContext) -> Result<History, AdminError> {
 fn clear_applied(context: &AdminContext, applied: &Staged) -> Result<(), AdminError> {
     let _staging = context.lock_staged_changes();
     if load_staged(context)? == *applied {
-        Staged::default().save(&staged_file(context)).map_err(internal_error)?;
+        save_staged(context, &Staged::default())?;
     }
     Ok(())
 }
@@ -403,6 +404,19 @@ fn staged_file(context: &AdminContext) -> PathBuf {
 
 fn load_staged(context: &AdminContext) -> Result<Staged, AdminError> {
     Staged::load(&staged_file(context)).map_err(internal_error)
+}
+
+/// The caller must hold the lock of the staged changes.
+fn save_staged(context: &AdminContext, staged: &Staged) -> Result<(), AdminError> {
+    staged.save(&staged_file(context)).map_err(internal_error)?;
+    publish_staged(context, staged);
+    Ok(())
+}
+
+/// Lets the status of other nodes report the roles that are staged on this one.
+fn publish_staged(context: &AdminContext, staged: &Staged) {
+    let assigned = (staged.nodes.iter()).filter(|(_, change)| matches!(change, StagedNode::Assign { .. }));
+    set_staged_roles(context.coordinator(), assigned.map(|(name, _)| name.id()).collect());
 }
 
 fn bad_request(error: StagedError) -> AdminError {

@@ -15,6 +15,8 @@ pub(crate) mod storage;
 pub(crate) mod uploads;
 pub(crate) mod verdict;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use trellis_cluster::events::WebhookStatus;
 use trellis_cluster::folder::NodeName;
@@ -106,6 +108,11 @@ pub struct Status {
     pub retained: Vec<RetainedBlocks>,
     /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
     pub joining: Vec<String>,
+    /// The new nodes whose roles await `trellis layout apply`, as after a join that was not confirmed. Each key is the ID of
+    /// such a node, and its value is the ID of the new node on which the role is staged.
+    // A node of 0.5.0 omits this field.
+    #[serde(default)]
+    pub staged_on: BTreeMap<String, String>,
     /// The recorded backups, when the node last read them.
     // A node of 0.5.0 omits this field.
     #[serde(default)]

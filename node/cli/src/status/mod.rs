@@ -205,14 +205,14 @@ fn serving_reason(status: &admin::Status) -> String {
 /// Explains why this node has no role. A node that does not serve may never be able to have one again.
 fn own_role(status: &admin::Status, options: &str) -> Option<String> {
     let this_node = status.nodes.iter().find(|node| node.id == status.id)?;
-    without_role(this_node, options).filter(|_| status.health.state == HealthState::Well)
+    without_role(this_node, status, options).filter(|_| status.health.state == HealthState::Well)
 }
 
 /// A line for each other connected node without a role, and for each node that has data from an earlier layout.
 fn unassigned_nodes(status: &admin::Status, names: &Names<'_>, options: &str) -> String {
     let advice = |node: &NodeStatus| match status.joining.contains(&node.id) {
         true => Some("is joining; if that does not finish, its log has the reason".to_owned()),
-        false => without_role(node, options),
+        false => without_role(node, status, options),
     };
     let others = (status.nodes.iter()).filter(|node| node.state == LinkState::Connected);
     let others = others.filter_map(|node| Some((&node.id, advice(node)?)));
@@ -321,8 +321,20 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
 }
 
 /// Explains why a node has no role, and the next step.
-fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
-    Some(node.no_role?.advice(short_id(&node.id), options))
+fn without_role(node: &NodeStatus, status: &admin::Status, options: &str) -> Option<String> {
+    let Some(staged_on) = status.staged_on.get(&node.id) else {
+        return Some(node.no_role?.advice(short_id(&node.id), options));
+    };
+    let next_step = match *staged_on == status.id {
+        true => format!("run: trellis layout apply{options}"),
+        false => format!(
+            "run `trellis layout apply` on node {}",
+            Names::of(&status.nodes).with_id(staged_on)
+        ),
+    };
+    Some(format!(
+        "has a role that is staged but not applied; to apply it, {next_step}"
+    ))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! The query whether a node without a role is about to assign itself one.
+//! The query whether a node without a role is about to assign itself one, or waits for an operator to apply one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_link::Message;
+use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
@@ -14,32 +14,40 @@ use crate::coordinator::Coordinator;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-struct IsJoining(AtomicBool);
+struct OwnReply(Mutex<JoiningReply>);
 
 /// The reply to [`Inquiry::Joining`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct JoiningReply {
-    is_joining: bool,
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct JoiningReply {
+    /// Whether the node has a confirmed request to join, or has finished one since it started.
+    pub is_joining: bool,
+    /// The nodes to which its staged changes assign a role, as they do after a join that was not confirmed.
+    // A node of 0.5.0 omits and ignores this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub staged_roles: Vec<NodeId>,
 }
 
 impl StatusServer<'_> {
     pub(super) fn joining_reply(&self) -> Message {
-        let is_joining = self.replica.private.get::<IsJoining>().0.load(Ordering::Relaxed);
-        encode_status(&JoiningReply { is_joining })
+        let reply = self.replica.private.get::<OwnReply>().0.lock().clone();
+        encode_status(&reply)
     }
 }
 
-/// Sets this node's reply to [`is_joining`].
+/// Sets [`JoiningReply::is_joining`] in this node's reply.
 pub fn set_joining(coordinator: &Coordinator, is_joining: bool) {
-    let state = coordinator.replica.private.get::<IsJoining>();
-    state.0.store(is_joining, Ordering::Relaxed);
+    coordinator.replica.private.get::<OwnReply>().0.lock().is_joining = is_joining;
 }
 
-/// Whether a node, which may be this one, has a confirmed request to join, or has finished one since it started. `None`
-/// if it does not reply.
+/// Sets [`JoiningReply::staged_roles`] in this node's reply.
+pub fn set_staged_roles(coordinator: &Coordinator, nodes: Vec<NodeId>) {
+    coordinator.replica.private.get::<OwnReply>().0.lock().staged_roles = nodes;
+}
+
+/// Queries a node, which may be this one. `None` if it does not reply.
 #[boxed]
-pub async fn is_joining(coordinator: &Coordinator, node: NodeId) -> Option<bool> {
+pub async fn query_joining(coordinator: &Coordinator, node: NodeId) -> Option<JoiningReply> {
     let reply = coordinator.calls.status_reply(node, &Inquiry::Joining);
     let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok()??;
-    decode_status(&reply).map(|reply: JoiningReply| reply.is_joining)
+    decode_status(&reply)
 }

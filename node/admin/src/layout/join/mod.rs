@@ -7,11 +7,12 @@
 
 mod request;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use trellis_cluster::health::joining::{is_joining, set_joining};
+use trellis_cluster::health::joining::{JoiningReply, query_joining, set_joining};
 use trellis_env::audit;
 use trellis_env::size::format_bytes;
 
@@ -19,7 +20,7 @@ use super::preview::plan_staged;
 use super::shares::rules;
 use super::{
     Change, ChangeRequest, OfflinePolicy, Preview, ShareChanges, commit, internal_error, load_staged, newest,
-    stage_separately,
+    publish_staged, stage_separately,
 };
 use crate::ProblemKind;
 use crate::error::AdminError;
@@ -108,26 +109,50 @@ pub async fn confirm(context: &AdminContext) -> Result<JoinProgress, AdminError>
 
 /// Connects to the inviting node, and retries the join until it has finished. Returns at once if none is pending.
 pub async fn run(context: AdminContext) {
+    {
+        let _staging = context.lock_staged_changes();
+        // The layout commands report a file that cannot be read.
+        publish_staged(&context, &load_staged(&context).unwrap_or_default());
+    }
     retry(&context).await;
     // A peer that has not learned of this node's role yet must continue to wait for it.
     let has_role = NoRole::of(&context.layouts().peer.knowledge, context.name().id()).is_none();
     set_joining(context.coordinator(), has_role);
 }
 
-/// The IDs of those nodes without a role whose join `trellis wait` has to wait for.
-pub(crate) async fn joining_nodes(context: &AdminContext, nodes: &[NodeStatus]) -> Vec<String> {
-    let query = async |node: &NodeStatus| {
-        let may_be_joining = match node.state {
-            LinkState::ThisNode | LinkState::Connected => is_joining(context.coordinator(), node_id(node)?).await,
-            // The first attempt to connect ends within seconds.
-            LinkState::Connecting => None,
-            LinkState::Lost | LinkState::Failing | LinkState::NoAddress => Some(false),
-        };
-        may_be_joining.unwrap_or(true).then(|| node.id.clone())
+/// The unfinished joins of the nodes that have never had a role.
+#[derive(Default)]
+pub(crate) struct Joins {
+    /// The IDs of the nodes whose join `trellis wait` has to wait for.
+    pub(crate) joining: Vec<String>,
+    /// For the ID of each node whose role is only staged, the ID of the node on which it is staged.
+    pub(crate) staged_on: BTreeMap<String, String>,
+}
+
+/// Queries the new nodes about their joins.
+pub(crate) async fn unfinished_joins(context: &AdminContext, nodes: &[NodeStatus]) -> Joins {
+    let query = async |node: &NodeStatus| match node.state {
+        LinkState::ThisNode | LinkState::Connected => query_joining(context.coordinator(), node_id(node)?).await,
+        // The first attempt to connect ends within seconds.
+        LinkState::Connecting => None,
+        LinkState::Lost | LinkState::Failing | LinkState::NoAddress => Some(JoiningReply::default()),
     };
-    let new_nodes = nodes.iter().filter(|node| node.no_role == Some(NoRole::New));
-    let queries: Vec<_> = new_nodes.map(query).collect();
-    join_all(queries).await.into_iter().flatten().collect()
+    let new_nodes: Vec<&NodeStatus> = nodes.iter().filter(|node| node.no_role == Some(NoRole::New)).collect();
+    let queries: Vec<_> = new_nodes.iter().copied().map(query).collect();
+    let replies = join_all(queries).await;
+    let mut joins = Joins::default();
+    for (node, reply) in new_nodes.iter().zip(replies) {
+        if reply.as_ref().is_none_or(|reply| reply.is_joining) {
+            joins.joining.push(node.id.clone());
+        }
+        let staged_roles = reply.unwrap_or_default().staged_roles;
+        for assigned in &new_nodes {
+            if node_id(assigned).is_some_and(|id| staged_roles.contains(&id)) {
+                joins.staged_on.insert(assigned.id.clone(), node.id.clone());
+            }
+        }
+    }
+    joins
 }
 
 async fn retry(context: &AdminContext) {

@@ -315,6 +315,7 @@ pub(super) fn surveyed_status(
         shares: None,
         former_owners: Vec::new(),
         joining: Vec::new(),
+        staged_on: Default::default(),
         backups: Vec::new(),
     }
 }

@@ -6,7 +6,7 @@ use futures_util::future::join4;
 
 use super::AdminContext;
 use super::report::Assembled;
-use crate::layout::join::joining_nodes;
+use crate::layout::join::{Joins, unfinished_joins};
 use crate::status::Status;
 use crate::status::backups::BackupStatus;
 use crate::status::peers::relays::relayed_links;
@@ -33,7 +33,7 @@ impl AdminContext {
         let protection = Some(self.protection(&assembled));
         let serving = self.serving_with(&assembled.votes).await.serving;
         let status = assembled.status;
-        let joining = Box::pin(joining_nodes(self, &status.nodes)).await;
+        let Joins { joining, staged_on } = Box::pin(unfinished_joins(self, &status.nodes)).await;
         let backups = BackupStatus::of(self.inner.backups.lock().as_deref().unwrap_or_default());
         Status {
             links: self.links(),
@@ -44,6 +44,7 @@ impl AdminContext {
             relayed_links: relayed_links(&self.relayed_links(), &status.nodes),
             former_owners,
             joining,
+            staged_on,
             backups,
             ..status
         }
