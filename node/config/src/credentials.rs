@@ -63,6 +63,20 @@ pub fn read(path: &Path) -> Result<Option<NewKey>, SecretFileError> {
     }
 }
 
+/// Reads the names and values of the variables that [`write()`] has stored.
+pub fn read_variables(path: &Path) -> Result<Vec<(&'static str, String)>, SecretFileError> {
+    const NAMES: [&str; 5] = [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_ENDPOINT_URL",
+        "AWS_REGION",
+        "AWS_CA_BUNDLE",
+    ];
+    let text = std::fs::read_to_string(path).map_err(secret_file::io_error(path))?;
+    let entry = |name: &'static str| Some((name, variable(&text, name)?));
+    Ok(NAMES.into_iter().filter_map(entry).collect())
+}
+
 /// A warning if a node with a certificate rejects the endpoint in this file. Such a node accepts plain HTTP only at
 /// `localhost` and at its own IP addresses, because any other host may be that of a proxy.
 pub fn plain_endpoint_warning(path: &Path) -> Option<String> {

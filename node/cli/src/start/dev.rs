@@ -28,6 +28,7 @@ use trellis_storage::RowsError;
 use trellis_store::{KeyError, NewKey, Provenance};
 
 use super::certificate::certificate;
+use super::dev_space::{self, DiskFull};
 use super::doubtful_variables;
 use super::first_start::{Deferred, FIRST_KEY_RIGHTS, FirstStart};
 use crate::start::front::{AdminPort, Ports, local_address, url};
@@ -42,7 +43,7 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 /// How long the nodes of one process may take to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default S3 port of the first node.
-const S3_PORT: u16 = 3900;
+pub(crate) const S3_PORT: u16 = 3900;
 /// The default K2V port of the first node, above the S3 ports of [`NODES_MAX`] nodes.
 const K2V_PORT: u16 = 3940;
 
@@ -142,6 +143,9 @@ pub enum DevError {
     /// A bucket of `TRELLIS_BUCKETS` could not be created.
     #[error("cannot create the buckets of TRELLIS_BUCKETS: {0}")]
     Buckets(StoreError),
+    /// A new cluster would have no space for objects.
+    #[error(transparent)]
+    DiskFull(#[from] DiskFull),
 }
 
 /// A running development cluster.
@@ -157,6 +161,9 @@ pub struct DevCluster {
     pub console: Option<String>,
     /// The path of `credentials.env`.
     pub credentials: PathBuf,
+    /// Whether the disk had space for objects at the start. An existing cluster also starts without, so that its objects
+    /// can be read and deleted.
+    pub space: Result<(), DiskFull>,
 }
 
 impl DevCluster {
@@ -235,7 +242,11 @@ impl DevCluster {
             websites: website_url,
             console,
             credentials: options.data.join(CREDENTIALS_FILE),
+            space: dev_space::check(&options.data, &settings.rows),
         };
+        if !cluster.credentials.exists() {
+            cluster.space.clone()?;
+        }
         cluster
             .become_ready(env, options, &first_start, &settings.front.region, authority.as_deref())
             .await?;

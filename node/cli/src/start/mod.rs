@@ -4,6 +4,7 @@
 mod bucket_variables;
 mod certificate;
 pub mod dev;
+pub mod dev_space;
 pub(crate) mod doubtful_variables;
 pub(crate) mod first_start;
 pub(crate) mod front;

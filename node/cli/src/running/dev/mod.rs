@@ -1,9 +1,16 @@
 //! `trellis dev`.
 
-use std::net::SocketAddr;
+mod command;
+
+use std::error::Error;
+use std::ffi::{OsStr, OsString};
+use std::fs::Permissions;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use clap::Args;
+use tempfile::TempDir;
 use trellis_cluster::events::WebhookConfig;
 use trellis_cluster::trace::{TRACE_MAX_BYTES, TraceSettings};
 use trellis_config::variables::{REGION, Variables};
@@ -15,14 +22,15 @@ use trellis_s3api::front::ANY_REGION;
 
 use super::{LogOptions, Signals, runtime};
 use crate::CliResult;
-use crate::start::dev::{DevCluster, DevOptions, NODES_MAX};
+use crate::start::dev::{DevCluster, DevOptions, NODES_MAX, S3_PORT};
+use crate::start::dev_space;
 use crate::start::node::Settings;
 use crate::terminal::admin::{DATA_VARIABLE, default_data, path_variable};
 use crate::terminal::durations::{SECONDS, count_or_duration};
-use crate::terminal::output::{print_line, quoted};
+use crate::terminal::output::{Exit, note, print_line, quoted};
+use command::Supervisor;
 
-/// A small reserve of free space, because a development cluster shares its disk with other applications.
-const MIN_FREE_BYTES: u64 = 64 << 20;
+type Failure = Box<dyn Error + Send + Sync>;
 
 /// Run a complete cluster in this process, for evaluation and testing.
 ///
@@ -31,10 +39,15 @@ const MIN_FREE_BYTES: u64 = 64 << 20;
 ///
 /// TRELLIS_ACCESS_KEY_ID and TRELLIS_SECRET_ACCESS_KEY choose the access key, and TRELLIS_BUCKETS lists buckets to create
 /// for it, separated by commas.
+///
+/// With a COMMAND, the cluster uses a temporary directory and free ports, unless options name others. The command runs with
+/// the variables of credentials.env instead of your AWS variables and profiles. Trellis then deletes the temporary
+/// directory, and exits with the command's status.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis dev                          one node at http://127.0.0.1:3900
+  trellis dev -- pytest                run a command against a fresh store
   trellis dev --nodes 3                three nodes on ports 3900 to 3902
   trellis dev --data /tmp/try --s3 127.0.0.1:9000
   trellis dev --tls --website          enable HTTPS and serve buckets as websites
@@ -50,12 +63,13 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "N", value_parser = partitions::parse)]
     partitions: Option<u32>,
     /// The directory for all data. The default is TRELLIS_DATA or, if that is unset, trellis-dev in the user's data
-    /// directory.
+    /// directory. With a COMMAND, the default is a temporary directory, and DIR is never deleted.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The S3 address of the first node. The other nodes use the following ports.
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:3900", value_parser = parse_listen)]
-    s3: SocketAddr,
+    /// The S3 address of the first node. The other nodes use the following ports. The default is 127.0.0.1:3900, or any
+    /// free ports with a COMMAND.
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
+    s3: Option<SocketAddr>,
     /// The K2V address of the first node. The other nodes use the following ports. The default is port 3940 on the S3
     /// address, or any free ports if S3 is not on its default port.
     #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
@@ -84,18 +98,64 @@ pub(crate) struct Dev {
     webhook: Vec<WebhookConfig>,
     #[command(flatten)]
     log: LogOptions,
+    /// A command to run once the cluster is ready, with its arguments; see docs/use/tests.md.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
 }
 
 impl Dev {
     pub(crate) fn run(self) -> CliResult {
+        match self.command.split_first() {
+            Some((program, arguments)) => self.run_command(program, arguments),
+            None => self.run_until_stopped(),
+        }
+    }
+
+    fn run_until_stopped(&self) -> CliResult {
         self.log.start(QUIET_FILTER, LogFormat::Human)?;
         let data_dir = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
-        let data_dir = data_dir.map_or_else(default_data, Ok)?;
+        let (options, settings) = self.configure(data_dir.map_or_else(default_data, Ok)?, S3_PORT)?;
+        runtime()?.block_on(serve(options, settings))
+    }
+
+    fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> CliResult {
+        // Audit entries would mix with the command's output.
+        self.log.start("warn", LogFormat::Human)?;
+        // The handlers come first, so that no signal leaves the directory behind.
+        let mut supervisor = Supervisor::listen()?;
+        let mut run_in = |data_dir: PathBuf| -> Result<u8, Failure> {
+            let (options, settings) = self.configure(data_dir, 0)?;
+            let runtime = runtime()?;
+            let cluster =
+                runtime.block_on(async { Box::pin(DevCluster::start(&Env::real(), &options, &settings)).await })?;
+            // The runtime's own threads serve requests while this one waits for the command.
+            let result = match &cluster.space {
+                Ok(()) => supervisor.run(program, arguments, &options.data, &cluster.credentials),
+                Err(full) => Err(full.clone().into()),
+            };
+            runtime.block_on(cluster.stop());
+            result
+        };
+        let code = match &self.data {
+            Some(data_dir) => run_in(data_dir.clone())?,
+            None => {
+                let directory = temporary_directory()?;
+                let code = run_in(directory.path().to_owned())?;
+                if let Err(error) = directory.close() {
+                    note(format!("warning: cannot delete the temporary directory: {error}"));
+                }
+                code
+            }
+        };
+        Err(Exit(code).into())
+    }
+
+    fn configure(&self, data_dir: PathBuf, default_s3_port: u16) -> Result<(DevOptions, Settings), Failure> {
         let options = DevOptions {
             nodes: self.nodes,
             partitions: self.partitions,
             data: std::path::absolute(data_dir)?,
-            s3: self.s3,
+            s3: self.s3.unwrap_or((Ipv4Addr::LOCALHOST, default_s3_port).into()),
             k2v: self.k2v,
             website: self.website,
             admin: self.admin,
@@ -104,16 +164,27 @@ impl Dev {
         let mut settings = Settings::default();
         let region = Variables::from_environment().value(REGION)?;
         settings.front.region = region.unwrap_or_else(|| ANY_REGION.to_owned());
-        settings.rows.min_free_bytes = MIN_FREE_BYTES;
+        settings.rows = dev_space::rows_config(&options.data);
         settings.lifecycle_day_ms = self.lifecycle_day.map(|seconds| seconds * 1000);
-        settings.webhooks = self.webhook;
-        settings.trace = self.trace.map(|directory| TraceSettings {
+        settings.webhooks = self.webhook.clone();
+        settings.trace = self.trace.clone().map(|directory| TraceSettings {
             directory,
             max_bytes: TRACE_MAX_BYTES,
             percent: self.trace_percent,
         });
-        runtime()?.block_on(serve(options, settings))
+        Ok((options, settings))
     }
+}
+
+/// Creates a directory that only this user can read, and that is deleted when it is dropped.
+fn temporary_directory() -> Result<TempDir, String> {
+    let created = tempfile::Builder::new()
+        .prefix("trellis-dev-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    created.map_err(|error| {
+        format!("cannot create a temporary directory: {error}; set TMPDIR to a writable directory, or use --data")
+    })
 }
 
 #[boxed(?Send)]
@@ -137,8 +208,12 @@ fn introduction(cluster: &DevCluster, options: &DevOptions, region: &str) -> Str
     let credentials = quoted(&cluster.credentials);
     let websites = cluster.websites.as_ref().map(|url| format!("\n  websites     {url}"));
     let console = cluster.console.as_ref().map(|url| format!("\n  console      {url}"));
+    let headline = match &cluster.space {
+        Ok(()) => format!("Trellis is ready: {nodes}, data in {}", quoted(&options.data)),
+        Err(full) => format!("Trellis serves reads and deletes, but cannot store objects: {full}"),
+    };
     format!(
-        "Trellis is ready: {nodes}, data in {data}
+        "{headline}
 
   S3           {endpoints}  (region {region})
   K2V          {k2v}{websites}{console}
@@ -154,7 +229,6 @@ Try it with the AWS CLI:
 Press Ctrl-C to stop. All data is kept for the next start.",
         websites = websites.unwrap_or_default(),
         console = console.unwrap_or_default(),
-        data = quoted(&options.data),
         k2v = cluster.k2v_endpoints.join(" "),
         endpoints = cluster.endpoints.join(" "),
     )
