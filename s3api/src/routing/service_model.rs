@@ -131,11 +131,12 @@ mod tests {
         "range",
     ];
     /// The errors of unsupported features, such as archives.
-    const UNSUPPORTED_ERRORS: [&str; 7] = [
+    const UNSUPPORTED_ERRORS: [&str; 8] = [
         "EncryptionTypeMismatch",
         "IdempotencyParameterMismatch",
         "InvalidObjectState",
         "InvalidWriteOffset",
+        "NoSuchPart",
         "ObjectAlreadyInActiveTierError",
         "ObjectNotInActiveTierError",
         "TooManyParts",

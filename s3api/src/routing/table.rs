@@ -137,6 +137,7 @@ pub const TABLE: &[Operation] = &[
     row("GetBucketAnalyticsConfiguration", "GET", Bucket, &["analytics", "id"], Fixed),
     row("ListBucketAnalyticsConfigurations", "GET", Bucket, &["analytics"], Fixed).with(TOKEN, &[]),
     row("GetBucketCors", "GET", Bucket, &["cors"], Full(Handler::BucketCors)),
+    row("GetBucketDefaultStorageClass", "GET", Bucket, &["default-storage-class"], Refused),
     row("GetBucketEncryption", "GET", Bucket, &["encryption"], Full(Handler::BucketEncryption)),
     row("GetBucketIntelligentTieringConfiguration", "GET", Bucket, &["intelligent-tiering", "id"], Fixed),
     row("ListBucketIntelligentTieringConfigurations", "GET", Bucket, &["intelligent-tiering"], Fixed).with(TOKEN, &[]),
@@ -172,6 +173,7 @@ pub const TABLE: &[Operation] = &[
     row("PutBucketAcl", "PUT", Bucket, &["acl"], Full(Handler::Acl)).with(NONE, &[GRANTS, WRITE_GRANT]),
     row("PutBucketAnalyticsConfiguration", "PUT", Bucket, &["analytics"], Refused),
     row("PutBucketCors", "PUT", Bucket, &["cors"], Full(Handler::BucketCors)),
+    row("PutBucketDefaultStorageClass", "PUT", Bucket, &["default-storage-class"], Refused),
     row("PutBucketEncryption", "PUT", Bucket, &["encryption"], Full(Handler::BucketEncryption)),
     row("PutBucketIntelligentTieringConfiguration", "PUT", Bucket, &["intelligent-tiering"], Refused),
     row("PutBucketInventoryConfiguration", "PUT", Bucket, &["inventory"], Refused),
@@ -227,6 +229,7 @@ pub const TABLE: &[Operation] = &[
     row("GetObjectRetention", "GET", Object, &["retention"], Full(Handler::GetObjectRetention)).with(VERSION, &[]),
     row("GetObjectTagging", "GET", Object, &["tagging"], Full(Handler::Tagging)).with(VERSION, &[]),
     row("GetObjectTorrent", "GET", Object, &["torrent"], Refused),
+    row("GetPart", "GET", Object, &["part"], Refused),
     row("ListParts", "GET", Object, &["uploadId"], Full(Handler::ListParts)).with(LIST_PARTS, &[CUSTOMER_ENCRYPTION]),
     row("GetObject", "GET", Object, NONE, Full(Handler::GetObject))
         .with(RESPONSE, &[CHECKSUM_MODE, CUSTOMER_ENCRYPTION]),

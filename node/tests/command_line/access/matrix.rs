@@ -78,7 +78,8 @@ pub(super) const S3_OPERATIONS: &[Rule] = &[
         "UpdateBucketMetadataAnnotationTableConfiguration", "UpdateBucketMetadataInventoryTableConfiguration",
         "UpdateBucketMetadataJournalTableConfiguration", "DeleteBucketMetadataConfiguration",
         "DeleteBucketMetadataTableConfiguration", "CreateBucketMetadataConfiguration",
-        "CreateBucketMetadataTableConfiguration", "GetObjectTorrent",
+        "CreateBucketMetadataTableConfiguration", "GetObjectTorrent", "GetPart",
+        "GetBucketDefaultStorageClass", "PutBucketDefaultStorageClass",
         "RenameObject", "UpdateObjectEncryption", "RestoreObject", "SelectObjectContent",
     ]),
 ];
