@@ -21,8 +21,11 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # The version is fixed, because each Rust release adds lints.
-      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
       # The tests of full disks, the package and the Helm chart need root for their namespaces.
       - run: sudo --preserve-env env "PATH=$RUNNER_TEMP/bin:$PATH" "HOME=$HOME" .ci/run
 

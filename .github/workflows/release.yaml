@@ -59,7 +59,7 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
-      - run: rustup toolchain install 1.95.0 --profile minimal --component llvm-tools && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component llvm-tools && rustup default 1.100.1
       - run: sudo apt-get update && sudo apt-get install --yes qemu-user
       - run: PATH="$RUNNER_TEMP/bin:$PATH" deploy/release --pgo --portable --tag "$TAG"
       - run: .ci/check-release target/artifacts

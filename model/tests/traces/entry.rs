@@ -70,11 +70,11 @@ impl Entry {
 
     fn to_frame(&self) -> Vec<u8> {
         let frame = match self {
-            Entry::Record(record) => postcard::to_allocvec(record).unwrap(),
-            Entry::Replica(record) => postcard::to_allocvec(&(ReplicaRecord::TAG, record)).unwrap(),
+            Entry::Record(record) => postcard::to_vec(record).unwrap(),
+            Entry::Replica(record) => postcard::to_vec(&(ReplicaRecord::TAG, record)).unwrap(),
             Entry::Step(step, commit) => {
                 let record: Record = Record::Row(step.clone());
-                let both = [postcard::to_allocvec(&record), postcard::to_allocvec(commit)];
+                let both = [postcard::to_vec(&record), postcard::to_vec(commit)];
                 both.map(Result::unwrap).concat()
             }
         };

@@ -128,7 +128,7 @@ fn after_writes(numbers: &[u64]) -> Node {
 fn file(start: u64, records: &[ItemRecord]) -> TraceFile {
     let mut file = part(start, &[header(start, 0)]);
     for record in records {
-        let frame = postcard::to_allocvec(&(TAG, record)).unwrap();
+        let frame = postcard::to_vec(&(TAG, record)).unwrap();
         file.bytes.extend(u32::try_from(frame.len()).unwrap().to_le_bytes());
         file.bytes.extend(frame);
     }

@@ -102,7 +102,7 @@ fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -
         skew_us: 1000,
     };
     let served = serve_row::<Row, Sound>(&context.admitted, &stored, context.now_us, context.skew_us, request);
-    let encoded = postcard::to_allocvec(&RowStep::from_served(context, &stored, request, &served)).unwrap();
+    let encoded = postcard::to_vec(&RowStep::from_served(context, &stored, request, &served)).unwrap();
     let replacement = served
         .changed
         .as_ref()

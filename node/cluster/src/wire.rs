@@ -6,6 +6,7 @@
 //! messages (`docs/development/format-changes.md`).
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -214,7 +215,7 @@ pub enum DecodeError {
     Version(u8),
     /// The record is malformed.
     #[error("a corrupt record: {0}")]
-    Damaged(postcard::Error),
+    Damaged(postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
     /// The row store has lost the value.
     #[error("a corrupt row")]
     Corrupt,
@@ -229,13 +230,13 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
     const USUAL_BYTES: usize = 256;
     let mut encoded = Vec::with_capacity(USUAL_BYTES);
     encoded.push(VERSION);
-    let encoded = postcard::to_extend(value, encoded).expect("writing to a vector cannot fail");
+    postcard::to_extend(value, &mut encoded).expect("writing to a vector cannot fail");
     encoded.into()
 }
 
 /// The length that [`encode`] would return, apart from the version.
 pub(crate) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+    postcard::serialized_size(value).unwrap_or(0)
 }
 
 /// Decodes a message or a row. Public for tools that inspect traffic between nodes.

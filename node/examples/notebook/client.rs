@@ -34,6 +34,7 @@ impl Client {
         let url = Url::parse(&variable(endpoint)?).ok().filter(Url::has_host);
         let url = url.ok_or(format!("{endpoint} must be a URL, such as http://127.0.0.1:3900"))?;
         // This fails only if the provider is already installed.
+        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut http = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT);
         if let Ok(path) = variable("AWS_CA_BUNDLE") {

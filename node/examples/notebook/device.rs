@@ -94,7 +94,7 @@ impl Device {
     }
 
     pub(crate) fn set_account(&self, account: &Account) -> Result<()> {
-        self.database.insert("account", postcard::to_allocvec(account)?)?;
+        self.database.insert("account", postcard::to_vec(account)?)?;
         Ok(self.database.flush().map(drop)?)
     }
 
@@ -106,10 +106,10 @@ impl Device {
     /// Saves the state and queues the tasks in one atomic batch, so that a crash cannot leave an edit that is never sent.
     pub(crate) fn save(&self, state: &State, tasks: &[Task]) -> Result<()> {
         let (before, mut batch) = (self.state()?, Batch::default());
-        batch.insert("state", postcard::to_allocvec(state)?);
+        batch.insert("state", postcard::to_vec(state)?);
         for task in tasks {
             let position = format!("outbox/{:020}", self.database.generate_id()?);
-            batch.insert(position.as_str(), postcard::to_allocvec(task)?);
+            batch.insert(position.as_str(), postcard::to_vec(task)?);
         }
         self.database.apply_batch(batch)?;
         self.database.flush()?;

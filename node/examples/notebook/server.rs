@@ -118,7 +118,7 @@ impl Server {
     /// Uploads a checkpoint, and then publishes its ID in place of those that `token` covers.
     pub(crate) async fn publish_checkpoint(&self, notes: &Notes, token: Option<&str>) -> Result<Id> {
         let id = Id::random()?;
-        self.put_object(id, postcard::to_allocvec(notes)?).await?;
+        self.put_object(id, postcard::to_vec(notes)?).await?;
         self.insert(CHECKPOINT, token, &id).await?;
         Ok(id)
     }
@@ -160,7 +160,7 @@ impl Server {
 
     async fn insert(&self, sort_key: &str, token: Option<&str>, value: &impl Serialize) -> Result<()> {
         let location = self.item_location(sort_key);
-        let sealed = self.key.seal(&location, postcard::to_allocvec(value)?)?;
+        let sealed = self.key.seal(&location, postcard::to_vec(value)?)?;
         let write = self.batch_element(sort_key, token, Some(base64_simd::STANDARD.encode_to_string(sealed)));
         self.post("", &json!([write])).await.map(drop)
     }

@@ -160,6 +160,7 @@ pub(crate) fn peer_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<Pee
 /// Prefers AES-128, which is the fastest cipher on CPUs with AES instructions. Its speed limits the throughput of
 /// blocks between nodes.
 fn provider() -> CryptoProvider {
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![
         ring::cipher_suite::TLS13_AES_128_GCM_SHA256,

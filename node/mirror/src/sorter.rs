@@ -55,7 +55,7 @@ impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Ext
         self.records.sort_by(|a, b| a.0.cmp(&b.0));
         let mut writer = BufWriter::new(&file);
         for record in self.records.drain(..) {
-            let bytes = postcard::to_allocvec(&record).map_err(|error| io::Error::other(error.to_string()))?;
+            let bytes = postcard::to_vec(&record).map_err(|error| io::Error::other(error.to_string()))?;
             writer.write_all(&(bytes.len() as u32).to_le_bytes())?;
             writer.write_all(&bytes)?;
         }

@@ -48,7 +48,7 @@ impl Element {
                 Event::Start(_) if open.len() > DEPTH_MAX => return None,
                 Event::Start(start) => {
                     let name = start.local_name();
-                    open.push(Element::value(std::str::from_utf8(name.as_ref()).ok()?, ""));
+                    open.push(Element::value(name.as_ref(), ""));
                 }
                 Event::End(_) => {
                     let mut element = open.pop()?;
@@ -60,9 +60,9 @@ impl Element {
                     }
                     open.last_mut()?.children.push(element);
                 }
-                Event::Text(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
-                Event::CData(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
-                Event::GeneralRef(reference) => push_reference(&mut open.last_mut()?.text, &reference.decode().ok()?)?,
+                Event::Text(text) => open.last_mut()?.text.push_str(&text),
+                Event::CData(text) => open.last_mut()?.text.push_str(&text),
+                Event::GeneralRef(reference) => push_reference(&mut open.last_mut()?.text, &reference)?,
                 Event::Empty(_) | Event::Comment(_) | Event::Decl(_) | Event::PI(_) | Event::DocType(_) => {}
                 Event::Eof => return None,
             }

@@ -207,8 +207,9 @@ fn finish_frame(mut frames: Vec<u8>, offset: usize) -> Vec<u8> {
     frames
 }
 
-fn encode(buffer: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, buffer).expect("writing to a vector cannot fail")
+fn encode(mut buffer: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, &mut buffer).expect("writing to a vector cannot fail");
+    buffer
 }
 
 /// Counts the frames.

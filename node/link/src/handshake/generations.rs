@@ -37,7 +37,7 @@ impl Handshaker {
         let reject = |reason: &str| Err(HandshakeError::Io(reason.to_owned()));
         let admission = history.admit::<NodeRules>(&evidence.peer.0, evidence.proven, evidence.is_rotated);
         let offer = match admission {
-            Admission::Update => postcard::to_extend(history, Vec::new()).expect("writing to a vector cannot fail"),
+            Admission::Update => postcard::to_vec(history).expect("writing to a vector cannot fail"),
             Admission::Serve | Admission::UnknownSecret | Admission::NotMember | Admission::Revoked => Vec::new(),
         };
         let received = match joining::write(stream, &offer).await {

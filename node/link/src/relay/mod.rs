@@ -103,6 +103,6 @@ async fn call(calling: Arc<Calling>, request: &Request) -> Option<Bytes> {
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    let encoded = postcard::to_extend(value, Vec::new());
+    let encoded = postcard::to_vec(value);
     encoded.expect("writing to a vector cannot fail").into()
 }

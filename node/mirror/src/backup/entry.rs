@@ -213,7 +213,7 @@ impl Record for StoredVersion {
             self.modified_ms,
             &self.token,
         );
-        postcard::to_allocvec(&fields).ok()
+        postcard::to_vec(&fields).ok()
     }
 
     fn extents(&self) -> Vec<Extent> {
@@ -240,7 +240,7 @@ impl Record for StoredItem {
     }
 
     fn fingerprint(&self) -> Option<Vec<u8>> {
-        postcard::to_allocvec(self).ok()
+        postcard::to_vec(self).ok()
     }
 
     fn extents(&self) -> Vec<Extent> {

@@ -307,7 +307,7 @@ pub(crate) fn encode_small_file(format: u8, content: &impl Serialize) -> Vec<u8>
     const USUAL_BYTES: usize = 64;
     let mut data = Vec::with_capacity(USUAL_BYTES);
     data.push(format);
-    let data = postcard::to_extend(content, data).expect("writing to a vector cannot fail");
+    postcard::to_extend(content, &mut data).expect("writing to a vector cannot fail");
     [crc32fast::hash(&data).to_le_bytes().as_slice(), &data].concat()
 }
 

@@ -95,7 +95,7 @@ impl Parity {
         const RECORD_BYTES: usize = 16;
         let mut key = Vec::with_capacity(PARITY_PREFIX.len() + RECORD_BYTES * self.records.len() + self.xor.len());
         key.extend_from_slice(PARITY_PREFIX);
-        let mut key = postcard::to_extend(&self.records, key).expect("writing to a vector cannot fail");
+        postcard::to_extend(&self.records, &mut key).expect("writing to a vector cannot fail");
         key.extend(self.xor);
         (!self.records.is_empty()).then(|| key.into())
     }

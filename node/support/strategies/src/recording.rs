@@ -42,7 +42,7 @@ impl Recording {
 
     /// Checks a message that is encoded with postcard. The lines omit its tag and the version of the encoding.
     pub fn postcard<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
-        let encode = |value: &T| const_hex::encode(postcard::to_allocvec(value).expect("all lengths are known"));
+        let encode = |value: &T| const_hex::encode(postcard::to_vec(value).expect("all lengths are known"));
         self.sampler.is_json = false;
         let samples = self.sampler.samples().iter().map(encode).collect();
         self.check(name, samples, |recorded| {

@@ -63,7 +63,7 @@ impl<'x> Parser<'x> {
         let Some(start) = self.next_child()? else {
             return Err(self.error(format!("the root element {expected} is missing")));
         };
-        if start.local_name().as_ref() != expected.as_bytes() {
+        if start.local_name().as_ref() != expected {
             return Err(self.error(format!("the root element must be {expected}, not {}", name_of(&start))));
         }
         let root = self.element(&start, schema, 1)?;
@@ -97,7 +97,7 @@ impl<'x> Parser<'x> {
         while let Some(start) = self.next_child()? {
             let name = start.local_name();
             let mut candidates = declared.iter().zip(&mut counts);
-            let Some((schema, count)) = candidates.find(|(schema, _)| schema.name.as_bytes() == name.as_ref()) else {
+            let Some((schema, count)) = candidates.find(|(schema, _)| schema.name == name.as_ref()) else {
                 return Err(self.unexpected(&name_of(&start), "element"));
             };
             *count += 1;
@@ -160,8 +160,8 @@ impl<'x> Parser<'x> {
             let name = attribute
                 .map_err(|_| self.error("an attribute is malformed or repeated"))?
                 .key;
-            if name.prefix().is_none() && name.as_ref() != b"xmlns" {
-                let name = excerpt(&String::from_utf8_lossy(name.as_ref()));
+            if name.prefix().is_none() && name.as_ref() != "xmlns" {
+                let name = excerpt(name.as_ref());
                 return Err(self.error(format!("unexpected attribute {name}")));
             }
         }
@@ -194,10 +194,10 @@ impl<'x> Parser<'x> {
                 }
                 Event::End(_) => Ok(Token::End),
                 // Line ends are not normalised: a key that contains a carriage return must not select another object.
-                Event::Text(text) => text.decode().map(Token::Text).map_err(|error| self.syntax_error(error)),
-                Event::CData(text) => text.decode().map(Token::Text).map_err(|error| self.syntax_error(error)),
+                Event::Text(text) => Ok(Token::Text(text.into_inner())),
+                Event::CData(text) => Ok(Token::Text(text.into_inner())),
                 Event::GeneralRef(reference) => {
-                    let name = reference.decode().map_err(|error| self.syntax_error(error))?;
+                    let name = reference.into_inner();
                     let unknown = || self.error(format!("unknown entity &{};", excerpt(&name)));
                     resolve(&name).map(Token::Text).ok_or_else(unknown)
                 }
@@ -257,7 +257,7 @@ fn resolve(name: &str) -> Option<Cow<'static, str>> {
 }
 
 fn name_of(start: &BytesStart<'_>) -> String {
-    excerpt(&String::from_utf8_lossy(start.name().as_ref()))
+    excerpt(start.name().as_ref())
 }
 
 fn excerpt(text: &str) -> String {

@@ -53,6 +53,7 @@ impl TlsServer {
         roots
             .add(CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap())
             .unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut client = client.unwrap().with_root_certificates(roots).with_no_client_auth();

@@ -196,7 +196,7 @@ impl Index {
         let Some((first, _)) = page.first() else {
             return Ok(());
         };
-        let bytes = postcard::to_allocvec(page).map_err(|error| io::Error::other(error.to_string()))?;
+        let bytes = postcard::to_vec(page).map_err(|error| io::Error::other(error.to_string()))?;
         self.file.write_all(&bytes)?;
         let start = self.pages.last().map_or(0, |(_, place)| place.end);
         self.pages.push((first.clone(), start..start + bytes.len() as u64));

@@ -55,7 +55,7 @@ impl Objects {
                     &listed.object,
                     annotations.get(listed.key.as_str().as_bytes()),
                 );
-                let digest = Checksum::of(Algorithm::Sha256, &postcard::to_allocvec(&state).ok()?).to_bytes();
+                let digest = Checksum::of(Algorithm::Sha256, &postcard::to_vec(&state).ok()?).to_bytes();
                 digest.first_chunk().copied().map(u128::from_be_bytes)
             });
             ListedVersion { token, ..listed }

@@ -141,6 +141,7 @@ impl CertificateFiles {
 
     pub(super) fn read(&self) -> Result<CertifiedKey, UnusableCertificate> {
         let chain = self.chain()?;
+        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
         let provider = ring::default_provider();
         let pair_with_key = |chain| {
             CertifiedKey::from_der(chain, self.private_key()?, &provider).map_err(|error| self.classify_error(error))

@@ -85,6 +85,7 @@ impl Certificates {
         // Take the metadata first, so that a file that changes while it is read is reloaded later.
         let fingerprints = fingerprints(&files);
         let keys = Arc::new(Keys(Mutex::new(Arc::new(read_all(&files)?))));
+        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
         let provider = Arc::new(ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut config = builder

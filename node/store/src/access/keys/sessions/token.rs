@@ -187,5 +187,5 @@ fn nonce() -> Nonce {
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("all sequences have a known length")
+    postcard::to_vec(value).expect("all sequences have a known length")
 }
