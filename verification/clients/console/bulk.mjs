@@ -92,6 +92,8 @@ export function bulkChecks(page, address, run) {
         await reports("2 unchanged files skipped.");
         await button("Skip all").click();
         await button("Upload anyway").click();
+        await line("empty.txt").getByText("Its content is the same.").waitFor();
+        await button("Replace all").click();
         await reports("2 files uploaded");
       });
       assert.deepEqual(sent, ["a.txt", "empty.txt", "new.txt"]);

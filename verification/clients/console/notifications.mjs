@@ -13,13 +13,14 @@ export function notificationChecks(page, address, run) {
   return {
     "add, test and delete a destination of notifications": async () => {
       const [name, titles] = [`phone-${run}`, []];
+      let topic = "/secret-topic";
       const receiver = createServer((request, response) => {
         titles.push(request.headers["x-title"]);
-        response.writeHead(request.url === "/secret-topic" ? 200 : 404).end();
+        response.writeHead(request.url === topic ? 200 : 404).end();
       });
       await once(receiver.listen(0, "127.0.0.1").unref(), "listening");
-      const add = async (topic) => {
-        await dialog.getByLabel("URL").fill(`http://127.0.0.1:${receiver.address().port}/${topic}`);
+      const add = async (path) => {
+        await dialog.getByLabel("URL").fill(`http://127.0.0.1:${receiver.address().port}/${path}`);
         await button("Test and add").click();
       };
       await go("/notifications");
@@ -40,6 +41,13 @@ export function notificationChecks(page, address, run) {
       await closed();
       await page.getByText(`Sent a test to ${name}.`).waitFor();
       assert.deepEqual(titles, Array(3).fill("Trellis: test notification"));
+
+      topic = "/moved";
+      await button(`Test ${name}`).click();
+      await button("Send test").click();
+      await dialog.getByRole("alert").waitFor();
+      await button("Cancel", dialog).click();
+      await row.getByText("the test failed").waitFor();
 
       await button(`Delete ${name}`).click();
       await button("Delete", dialog).click();

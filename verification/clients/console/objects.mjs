@@ -292,7 +292,7 @@ export function objectChecks(page, address, run) {
       await button("Skip").click();
       await rename("noted", "c");
       await dialog.getByText("would lose its annotations").waitFor();
-      await button("Done").click();
+      await button("Close", dialog.locator("footer")).click();
       await rename("a", "c");
       await closed();
       assert.deepEqual(await contents("large/"), { b: "b", c: "a", noted: "noted" });
@@ -347,7 +347,7 @@ export function objectChecks(page, address, run) {
       await go(`/buckets/${BUCKET}/settings`);
       await unfold("Empty bucket");
       await button("Empty…").click();
-      await dialog.getByText("This cannot be undone.").waitFor();
+      await dialog.getByText("cannot be recovered").waitFor();
       await dialog.getByLabel("name of the bucket").fill(OTHER);
       assert.ok(await button("Empty bucket", dialog).isDisabled());
       await dialog.getByLabel("name of the bucket").fill(BUCKET);

@@ -208,7 +208,12 @@ export async function loseAndReplace(browser, program) {
     await button("Use this node").click();
     await button("Apply").click();
     await page.getByText("Stop the old node").waitFor();
+    await page.getByRole("main").getByRole("link", { name: "Cluster", exact: true }).click();
+    await verdict(/of zone cellar has handed over all its data. You can stop it now/);
+    assert.equal(await button("Assign role…").count(), 0);
     await cellar.kill();
+    await verdict(/of zone cellar was removed, and is offline. You can forget it/);
+    await page.goBack();
     await finish();
     await checkCoding(page, first.console);
     assert.deepEqual(errors, []);

@@ -7,6 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { open, portray, signedIn } from "./browser.mjs";
 import { bulkChecks } from "./bulk.mjs";
 import { consistencyChecks } from "./consistency.mjs";
+import { dataChecks } from "./data.mjs";
 import { identityChecks } from "./identity.mjs";
 import { incidentChecks } from "./incident.mjs";
 import { itemChecks } from "./items.mjs";
@@ -229,6 +230,8 @@ const checks = {
   ...searchChecks(page, CONSOLE, RUN),
 
   ...bulkChecks(page, CONSOLE, RUN),
+
+  ...dataChecks(page, CONSOLE, RUN),
 
   ...sharingChecks(browser, page, CONSOLE, RUN),
 

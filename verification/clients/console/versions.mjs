@@ -112,6 +112,7 @@ export function versionChecks(browser, page, address, run) {
       await portray(page, "deleted");
       const before = await versionCount(BUCKET, ODD);
       await button(`Undelete ${ODD}`).click();
+      await button("Undelete", dialog).click();
       await button(`Download ${ODD}`).waitFor();
       assert.equal(await get(ODD), "first");
       assert.equal(await versionCount(BUCKET, ODD), before + 1);
@@ -184,11 +185,22 @@ export function versionChecks(browser, page, address, run) {
       await tab.getByRole("link", { name: bucket }).click();
       await showDeleted(tab);
       await button("Undelete new", tab).click();
+      await button("Undelete", tab).click();
       await button("Download new", tab).waitFor();
       await button("Undelete old", tab).click();
-      await tab.getByRole("alert").getByText("versioning is suspended").waitFor();
+      await button("Undelete", tab).click();
+      await tab.getByRole("dialog").getByText("versioning is suspended").waitFor();
+      assert.equal(await button("Remove delete markers", tab).count(), 0);
       assert.equal((await s3("GET", bucket, "old", { query: { versionId: "null" } })).text, "null version");
       await tab.context().close();
+
+      await go(bucket);
+      await showDeleted();
+      await button("Undelete old").click();
+      await dialog.getByText("permanently erases the deletion").waitFor();
+      await button("Remove delete markers").click();
+      await closed();
+      assert.deepEqual([(await s3("GET", bucket, "old")).text, await versionCount(bucket, "old")], ["old", 2]);
     },
 
     "the settings warn about a Deny that a version ID bypasses": async () => {
@@ -309,6 +321,7 @@ export function versionChecks(browser, page, address, run) {
       await go(`${BUCKET}/settings`);
       await unfold("Empty bucket");
       await button("Empty…").click();
+      await dialog.getByText(/^1 version in governance mode, until \d/).waitFor();
       await dialog.getByLabel("name of the bucket").fill(BUCKET);
       await button("Empty bucket", dialog).click();
       await dialog.getByRole("alert").getByText("1 version could not be deleted").waitFor();
@@ -347,6 +360,7 @@ export function versionChecks(browser, page, address, run) {
       // The delete marker stays, or else the locked version would become current.
       await page.getByRole("checkbox", { name: "record" }).check();
       await button("Delete 1 item").click();
+      await dialog.getByText("1 version under a legal hold").waitFor();
       await dialog.getByLabel("Bypass governance retention").check();
       await button("Delete permanently").click();
       await dialog.getByRole("alert").getByText("1 version could not be deleted").waitFor();
@@ -366,7 +380,9 @@ export function versionChecks(browser, page, address, run) {
       await button("Delete permanently").click();
       await historyHas(1);
       await button("Undelete", dialog).click();
-      await dialog.getByRole("alert").getByText("none of its versions is left").waitFor();
+      await dialog.getByText("The newest version is copied").waitFor();
+      await button("Undelete", dialog).click();
+      await dialog.getByText("none of its versions is left").waitFor();
     },
 
     "compliance retention needs a confirmation": async () => {

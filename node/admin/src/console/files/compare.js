@@ -5,7 +5,7 @@ import { md5 } from "./md5.js";
 import { call } from "./s3.js";
 import { Refused } from "./session.js";
 
-/** @typedef {"absent" | "equal" | "different" | "unknown"} Comparison `unknown`: the object exists, and may be equal. */
+/** @typedef {"equal" | "different" | "unknown"} Comparison */
 
 /** The headers of an object. Null if it does not exist, or if the caller cannot read it for lack of a permission (403) or
  * of a customer-provided key (400). A conditional write then reports whether it exists.
@@ -20,10 +20,10 @@ export async function headersOf(path, signal, query) {
   }
 }
 
-/** @param {Blob} file @param {string} path @param {AbortSignal} stop @returns {Promise<Comparison>} */
-export async function compare(file, path, stop) {
-  const headers = await headersOf(path, stop);
-  if (!headers) return "absent";
+/** @param {Blob} file @param {string} path @param {Headers} headers Those of the object. @param {AbortSignal} stop
+ * @returns {Promise<Comparison>}
+ */
+export async function compare(file, path, headers, stop) {
   // A proxy that compresses responses can remove the length, and mark the ETag as weak.
   const length = headers.get("content-length");
   if (length !== null && Number(length) !== file.size) return "different";
@@ -41,6 +41,11 @@ export async function compare(file, path, stop) {
   // The ETag also differs if the parts had unequal sizes.
   return hex(await md5(new Blob(digests), stop)) === digest ? "equal" : "unknown";
 }
+
+/** Whether a stored part has this content. With SSE-KMS, that cannot be shown.
+ * @param {Blob} content @param {string} etag @param {AbortSignal} stop
+ */
+export const isPartEqual = async (content, etag, stop) => etag === `"${hex(await md5(content, stop))}"`;
 
 /** @param {Uint8Array} bytes */
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");

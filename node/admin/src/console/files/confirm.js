@@ -14,7 +14,10 @@ export async function confirmed({ title, button, body }) {
     const accept = async () => resolve(true);
     const decline = () => resolve(false);
     addEventListener("hashchange", decline, { signal: closed.signal });
-    render(html`<${FormDialog} ...${{ title, button }} isDanger=${true} save=${accept} onClose=${decline}>${body}<//>`, root);
+    render(
+      html`<${FormDialog} ...${{ title, button }} isDanger=${true} save=${accept} onClose=${decline}>${body}<//>`,
+      root,
+    );
   });
   closed.abort();
   render(null, root);

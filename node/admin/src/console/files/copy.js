@@ -19,10 +19,11 @@ function requireResult({ text }) {
 /** Creates a new current version with the content, metadata, tags and encryption of `source`.
  * @param {string} bucket @param {import("./versions.js").Version} source
  * @param {(copiedBytes: number) => void} onProgress @param {AbortSignal} stop
+ * @param {{ condition: import("./sign.js").Texts, acl?: import("./sign.js").Texts }} [options]
  */
-export async function restoreVersion(bucket, { key, version }, onProgress, stop) {
+export async function restoreVersion(bucket, { key, version }, onProgress, stop, options = { condition: {} }) {
   const stored = await head(bucket, key, version);
-  await copyObject({ bucket, key, version, stored }, { bucket, key, condition: {} }, onProgress, stop);
+  await copyObject({ bucket, key, version, stored }, { bucket, key, ...options }, onProgress, stop);
 }
 
 /** Copies the content, metadata, tags and encryption of an object. It fails with 412 if the source no longer has the ETag in

@@ -10,7 +10,7 @@ import { bytes, duration, shortId, some } from "./text.js";
  * @typedef {"this-node" | "connected" | "connecting" | "lost" | "failing" | "no-address"} LinkState
  * @typedef {{ id: string, name: string, role: "storage" | "gateway" | "absent" | "none", no_role: string | null, zone: string, capacity_bytes: number,
  *   tags: string[], host: string | null, address: string | null, state: LinkState, round_trip_ms: number | null, problem: string | null
- *   }} Node
+ *   former_zone: string | null }} Node
  * @typedef {{ folder: string, holds: string, size_bytes: number | null, free_bytes: number | null, state: string, why: string | null }} Disk
  * @typedef {{ id: string, told: "told" | "no-answer", disks: Disk[] }} NodeDisks
  * @typedef {{ state: "done" | "moving" } | { state: "copying", shares: number } | { state: "waiting", nodes: string[] }} Transition
@@ -98,6 +98,7 @@ export function offers(node, witness) {
   if (node.id === witness) return "witness";
   if (node.role === "gateway") return "gateway (no storage)";
   if (node.role === "absent") return "left out while offline";
+  if (node.former_zone) return node.no_role === "leaving" ? "being removed" : "removed";
   return node.role === "none" ? "no role" : bytes(node.capacity_bytes);
 }
 

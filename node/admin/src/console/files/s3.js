@@ -28,6 +28,11 @@ export function pathOf(bucket, key) {
   return `/${bucket}/${parts.map(encode).join(slash)}`;
 }
 
+/** Browsers add `Cache-Control` to uncached and conditional requests, and S3 would store it with the object. They leave an
+ * empty one alone, which the node treats as absent.
+ */
+export const NO_CACHE_CONTROL = { "cache-control": "" };
+
 /** Sends a request that is answered with a text. `body` is signed.
  * @param {string} method @param {string} path @param {{ query?: Texts, headers?: Texts, body?: string, signal?: AbortSignal }} [more]
  */
@@ -38,9 +43,9 @@ export async function call(method, path, { query = {}, headers = {}, body = "", 
   const full = PREFIX + path;
   const address = Object.keys(query).length ? `${full}?${encodeQuery(query)}` : full;
   return withCredentials(async (signer) => {
-    const signed = authorize(signer, { method, path: full, query, headers, body });
     // The console must show its own changes, whatever the bucket's read mode is.
-    if (method === "GET" || method === "HEAD") signed["x-trellis-consistency"] = "linearizable";
+    const defaults = ["GET", "HEAD"].includes(method) ? { "x-trellis-consistency": "linearizable" } : NO_CACHE_CONTROL;
+    const signed = { ...defaults, ...authorize(signer, { method, path: full, query, headers, body }) };
     const answer = await reach(address, { method, headers: signed, body: body || undefined, signal });
     const text = await answer.text();
     // Long work begins its answer before it is done, so that an error may come with a good status.

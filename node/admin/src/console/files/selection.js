@@ -2,15 +2,18 @@
 
 import { listAll } from "./s3.js";
 import { count } from "./text.js";
+import { listWithDeleted } from "./versions.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 
 /** The list of objects is kept in the browser's memory. */
 const OBJECTS_MAX = 100_000;
 
-/** Returns each object with the selected entry that contains it. @param {string} bucket @param {Entry[]} entries @param {AbortSignal} stop */
+/** Returns each object with the selected entry that contains it.
+ * @template {Entry} T @param {string} bucket @param {T[]} entries @param {AbortSignal} stop
+ */
 export async function expand(bucket, entries, stop) {
-  /** @type {{ item: import("./s3.js").Item, entry: Entry }[]} */
+  /** @type {{ item: import("./s3.js").Item, entry: T }[]} */
   const objects = [];
   for (const entry of entries) {
     if (entry.item) {
@@ -22,11 +25,33 @@ export async function expand(bucket, entries, stop) {
       stop.throwIfAborted();
       const page = await listAll(bucket, entry.key, token);
       objects.push(...page.items.map((item) => ({ item, entry })));
-      if (objects.length > OBJECTS_MAX) {
-        throw new Error(`The selection has more than ${count(OBJECTS_MAX)} objects. Select fewer, or use rclone.`);
-      }
+      requireFew(objects, "Select fewer, or use rclone.");
       token = page.next;
     } while (token);
   }
   return objects;
+}
+
+/** Returns `keys`, and the keys of the deleted objects in `folders`.
+ * @param {string} bucket @param {string[]} keys @param {string[]} folders @param {AbortSignal} stop
+ */
+export async function expandDeleted(bucket, keys, folders, stop) {
+  const deleted = [...keys];
+  for (const folder of folders) {
+    let after = /** @type {string | null} */ (null);
+    do {
+      stop.throwIfAborted();
+      const page = await listWithDeleted(bucket, folder, after, true);
+      deleted.push(...page.items.filter(({ isDeleted }) => isDeleted).map(({ key }) => key));
+      requireFew(deleted, "Select fewer, or use “Restore folder”.");
+      after = page.next;
+    } while (after);
+  }
+  return deleted;
+}
+
+/** @param {unknown[]} objects @param {string} advice */
+function requireFew(objects, advice) {
+  if (objects.length > OBJECTS_MAX)
+    throw new Error(`The selection has more than ${count(OBJECTS_MAX)} objects. ${advice}`);
 }

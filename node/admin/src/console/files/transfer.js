@@ -6,32 +6,64 @@ import { COPY_OBJECT_MAX_BYTES, copyObject } from "./copy.js";
 import { call, head, parse, pathOf, read } from "./s3.js";
 import { expand } from "./selection.js";
 import { Refused } from "./session.js";
+import { currentUser, runEach } from "./unfinished.js";
 import { nullOn } from "./versions.js";
 
 /**
  * @typedef {import("./listing.js").Entry} Entry
- * @typedef {{ from: string, to: string, replaces?: string }} Step `replaces` is the ETag of an object at the destination.
- * @typedef {{ bucket: string, toBucket: string, isMove: boolean }} Transfer
- * @typedef {{ done: number, conflicts: Step[], failures: { key: string, message: string }[] }} Outcome
+ * @typedef {{ from: string, to: string, replaces?: string, isSameContent?: boolean }} Step `replaces` is the ETag of an object
+ *   at the destination.
+ * @typedef {{ action: "Rename" | "Move" | "Copy", bucket: string, toBucket: string, entries: (Entry & { to: string })[],
+ *   isResumed?: boolean }} Transfer `isResumed`: an earlier page has done an unknown part of it.
+ * @typedef {import("./unfinished.js").Remainder<Step> & { done: number, conflicts: Step[] }} Outcome
  */
 
-const CONCURRENT_OBJECTS = 4;
+const REMEMBERED = "trellis-transfer:";
 
-/** Lists the objects to transfer. `target` returns the new key of an entry.
- * @param {Transfer} transfer @param {Entry[]} entries @param {(entry: Entry) => string} target @param {AbortSignal} stop
- * @returns {Promise<Step[]>}
+/** The name under which an unfinished transfer is stored. @param {Transfer} transfer */
+const nameOf = ({ action, bucket, toBucket, entries }) =>
+  REMEMBERED + JSON.stringify([currentUser(), bucket, action, toBucket, entries.map(({ key, to }) => [key, to])]);
+
+/** Records that a transfer is unfinished, so that it can be continued after a reload.
+ * @param {Transfer} transfer @param {number} remaining The number of objects.
  */
-export async function plan({ bucket, toBucket }, entries, target, stop) {
-  for (const entry of bucket === toBucket ? entries : []) {
-    if (target(entry) === entry.key) throw new Error("The destination is the same as the source. Choose another one.");
-    if (!entry.item && target(entry).startsWith(entry.key)) {
+export const remember = (transfer, remaining) =>
+  localStorage.setItem(nameOf(transfer), JSON.stringify({ transfer, remaining }));
+
+/** @param {Transfer} transfer */
+export const forget = (transfer) => localStorage.removeItem(nameOf(transfer));
+
+/** This user's unfinished transfers from a bucket. @param {string} bucket @returns {{ transfer: Transfer, remaining: number }[]} */
+export const remembered = (bucket) =>
+  Object.entries(localStorage)
+    .filter(([name]) => name.startsWith(REMEMBERED))
+    .map(([name, text]) => ({ name, ...JSON.parse(text) }))
+    .filter(({ name, transfer }) => transfer.bucket === bucket && name === nameOf(transfer));
+
+/** The entries of a transfer. A search lists the empty object that represents a folder, which stands for the whole folder here,
+ * so its other results in that folder are already included.
+ * @param {Entry[]} selection @returns {Entry[]}
+ */
+export function withWholeFolders(selection) {
+  const entries = selection.map((entry) =>
+    entry.key.endsWith("/") && entry.item?.size === 0 ? { ...entry, item: undefined } : entry,
+  );
+  const folders = entries.filter(({ item }) => !item);
+  return entries.filter(({ key }) => !folders.some((folder) => key !== folder.key && key.startsWith(folder.key)));
+}
+
+/** Lists the objects to transfer. @param {Transfer} transfer @param {AbortSignal} stop @returns {Promise<Step[]>} */
+export async function plan({ bucket, toBucket, entries }, stop) {
+  for (const { key, item, to } of bucket === toBucket ? entries : []) {
+    if (to === key) throw new Error("The destination is the same as the source. Choose another one.");
+    if (!item && to.startsWith(key)) {
       throw new Error("A folder cannot be placed inside itself. Choose another destination.");
     }
   }
   const objects = await expand(bucket, entries, stop);
   const steps = objects.map(({ item, entry }) => ({
     from: item.key,
-    to: target(entry) + item.key.slice(entry.key.length),
+    to: entry.to + item.key.slice(entry.key.length),
   }));
   // Otherwise, the result would depend on the order of the steps.
   const taken = new Set(bucket === toBucket ? steps.map(({ from }) => from) : []);
@@ -43,34 +75,32 @@ export async function plan({ bucket, toBucket }, entries, target, stop) {
 }
 
 /** Runs the steps until `stop` is aborted. A failed step does not affect the others.
- * @param {Transfer} transfer @param {Step[]} steps @param {(finished: number) => void} onProgress @param {AbortSignal} stop
+ * @param {Transfer} transfer @param {Step[]} steps @param {(finished: number, done: number) => void} onProgress
+ * @param {AbortSignal} stop @returns {Promise<Outcome>}
  */
 export async function run(transfer, steps, onProgress, stop) {
-  /** @type {Outcome} */
-  const outcome = { done: 0, conflicts: [], failures: [] };
-  const queue = steps.values();
-  const work = async () => {
-    for (const step of queue) {
-      if (stop.aborted) return;
-      try {
-        const existing = await runStep(transfer, step, stop);
-        if (existing) outcome.conflicts.push({ ...step, replaces: existing });
-        else outcome.done++;
-      } catch (error) {
-        if (!stop.aborted) outcome.failures.push({ key: step.from, message: /** @type {Error} */ (error).message });
-      }
-      onProgress(outcome.done + outcome.conflicts.length + outcome.failures.length);
-    }
+  /** @type {Step[]} */
+  const conflicts = [];
+  let done = 0;
+  const work = async (/** @type {Step} */ step) => {
+    const conflict = await runStep(transfer, step, stop);
+    if (conflict) conflicts.push(conflict);
+    else done++;
   };
-  await Promise.all(Array.from({ length: CONCURRENT_OBJECTS }, work));
-  return outcome;
+  const remainder = await runEach(steps, work, (finished) => onProgress(finished, done), stop);
+  return { ...remainder, done, conflicts };
 }
 
-/** Returns the ETag of the object at the destination if that prevented the copy.
- * @param {Transfer} transfer @param {Step} step @param {AbortSignal} stop
+/** If an object at the destination prevents the copy, returns the step that would replace it.
+ * @param {Transfer} transfer @param {Step} step @param {AbortSignal} stop @returns {Promise<Step | null>}
  */
-async function runStep({ bucket, toBucket, isMove }, { from, to, replaces }, stop) {
-  const stored = await head(bucket, from);
+async function runStep({ action, bucket, toBucket, isResumed }, { from, to, replaces }, stop) {
+  const isMove = action !== "Copy";
+  const stored = await head(bucket, from).catch(async (error) => {
+    const wasMoved = isMove && isResumed && error.status === 404 && (await head(toBucket, to).catch(nullOn(404)));
+    if (!wasMoved) throw error;
+  });
+  if (!stored) return null;
   const size = Number(stored.get("content-length"));
   if (isMove && size > COPY_OBJECT_MAX_BYTES) await requireNoAnnotations(bucket, from);
   // Another bucket can have another owner and other rules for ACLs.
@@ -85,7 +115,10 @@ async function runStep({ bucket, toBucket, isMove }, { from, to, replaces }, sto
     const existing = await head(toBucket, to).catch(nullOn(404));
     if (!existing || existing.get("etag") === replaces) throw new Error("It changed while it was being copied.");
     const isSameFolder = to.endsWith("/") && size === 0;
-    if (!isSameFolder) return existing.get("etag");
+    const isSameContent = existing.get("etag") === stored.get("etag");
+    // A move asks even then, because the original may have other tags or metadata, and is deleted.
+    const wasCopied = isResumed && isSameContent && !isMove;
+    if (!isSameFolder && !wasCopied) return { from, to, replaces: existing.get("etag") ?? "", isSameContent };
   }
   if (isMove) await removeSource(bucket, from, stored);
   return null;

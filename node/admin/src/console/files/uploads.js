@@ -2,11 +2,12 @@
 // also in another tab when the same file is chosen again.
 
 import { addressedKey, isContentAddressed } from "./addressing.js";
-import { compare, headersOf } from "./compare.js";
+import { compare, headersOf, isPartEqual } from "./compare.js";
 import { contentType } from "./filetypes.js";
-import { call, inXml, isError, parse, pathOf, read } from "./s3.js";
+import { call, inXml, isError, NO_CACHE_CONTROL, parse, pathOf, read } from "./s3.js";
 import { Refused, refusal, who, withCredentials } from "./session.js";
 import { authorize, encodeQuery } from "./sign.js";
+import { currentUser } from "./unfinished.js";
 
 /**
  * @typedef {import("./sign.js").Texts} Texts
@@ -14,7 +15,8 @@ import { authorize, encodeQuery } from "./sign.js";
  *   must choose whether to replace an object. `stopped`: after an error; it can resume. `unchanged`: the object has the file's
  *   content. `skipped`: the user kept the object.
  * @typedef {{ bucket: string, key: string, file: File, state: State, sent: number, error: string, replaces: boolean,
- *   isAddressed: Promise<boolean>, stop: AbortController }} Upload
+ *   isAddressed: Promise<boolean>, stop: AbortController, existing?: Headers | null }} Upload `existing`: the headers of the
+ *   object that has its key.
  */
 
 const MIB = 1 << 20;
@@ -28,6 +30,7 @@ const TRIES = 4;
 const TOLD_EVERY_MS = 150;
 const REMEMBERED = "trellis-upload:";
 const CONFLICTS = {
+  equal: "An object with this key already exists. Its content is the same.",
   different: "An object with this key already exists. Its content is different.",
   unknown: "An object with this key already exists. Its content may be different.",
 };
@@ -88,6 +91,12 @@ export function replace(upload) {
   resume(upload);
 }
 
+/** Asks whether to replace an object that has the file's content. @param {Upload} upload */
+export function reconsider(upload) {
+  Object.assign(upload, { state: "exists", error: CONFLICTS.equal });
+  changed();
+}
+
 /** Keeps the object that is there. @param {Upload} upload */
 export function skip(upload) {
   upload.state = "skipped";
@@ -143,14 +152,16 @@ async function run(upload) {
     if (!isAddressed && !upload.replaces) {
       set("checking");
       const path = pathOf(upload.bucket, upload.key);
-      const result = await persist(stop.signal, () =>
-        inTurn(() => compare(upload.file, path, stop.signal), comparisons),
-      );
+      const check = async () => {
+        upload.existing = await headersOf(path, stop.signal);
+        return upload.existing && compare(upload.file, path, upload.existing, stop.signal);
+      };
+      const result = await persist(stop.signal, () => inTurn(check, comparisons));
       if (result === "equal") {
         discardParts(upload);
         return set("unchanged");
       }
-      if (result !== "absent") return set("exists", CONFLICTS[result]);
+      if (result) return set("exists", CONFLICTS[result]);
       set("waiting");
     }
     if (isAddressed) await underHash(upload, stop.signal);
@@ -192,7 +203,7 @@ async function inParts(upload, stop) {
   const size = Math.max(PART_MIN_BYTES, Math.ceil(file.size / PARTS_MAX / MIB) * MIB);
   const numbers = Array.from({ length: Math.ceil(file.size / size) }, (_, index) => index + 1);
   const slice = (/** @type {number} */ number) => file.slice((number - 1) * size, number * size);
-  const interrupted = await begun(upload, path, (number) => slice(number).size);
+  const interrupted = await begun(upload, path, slice, stop);
   const { id, tags } = interrupted ?? (await begin(upload, path));
 
   /** @type {Map<number, number>} */
@@ -233,21 +244,25 @@ async function begin(upload, path) {
   return { id, tags: /** @type {Map<number, string>} */ (new Map()) };
 }
 
-/** An upload of the same file that was interrupted, with the tags of the parts that the store has.
- * @param {Upload} upload @param {string} path @param {(number: number) => number} sizeOf
+/** An interrupted upload of a file with the same size and time, with the ETags of the stored parts that can be reused. The
+ * file may still have changed, so each part is compared with it.
+ * @param {Upload} upload @param {string} path @param {(number: number) => Blob} slice @param {AbortSignal} stop
  */
-async function begun(upload, path, sizeOf) {
+async function begun(upload, path, slice, stop) {
   const id = recall(upload);
   if (!id) return null;
+  upload.state = "checking";
+  changed();
   /** @type {Map<number, string>} */
   const tags = new Map();
   try {
-    for (let marker = "0"; marker; ) {
+    for (let marker = "0"; marker;) {
       const { text } = await call("GET", path, { query: { uploadId: id, "part-number-marker": marker } });
       const xml = parse(text);
       for (const part of xml.querySelectorAll("Part")) {
         const number = Number(read(part, "PartNumber"));
-        if (Number(read(part, "Size")) === sizeOf(number)) tags.set(number, read(part, "ETag"));
+        const etag = read(part, "ETag");
+        if (await inTurn(() => isPartEqual(slice(number), etag, stop), comparisons)) tags.set(number, etag);
       }
       marker = read(xml, "IsTruncated") === "true" ? read(xml, "NextPartNumberMarker") : "";
     }
@@ -310,7 +325,8 @@ function sendOnce({ bucket, key }, stop, query, headers, body, tell) {
   const path = `/s3${pathOf(bucket, key)}`;
   const request = new XMLHttpRequest();
   request.open("PUT", Object.keys(query).length ? `${path}?${encodeQuery(query)}` : path);
-  for (const [name, value] of Object.entries(authorize(who(), { method: "PUT", path, query, headers }))) {
+  const signed = authorize(who(), { method: "PUT", path, query, headers });
+  for (const [name, value] of Object.entries({ ...NO_CACHE_CONTROL, ...signed })) {
     request.setRequestHeader(name, value);
   }
   request.upload.onprogress = ({ loaded }) => {
@@ -342,12 +358,9 @@ async function typeOf({ file }) {
 /** @param {Upload} upload @returns {Texts} */
 const conditionOf = ({ replaces }) => (replaces ? {} : { "if-none-match": "*" });
 
-/** The name under which the upload's ID is stored. It is the same in all sessions of one user. @param {Upload} upload */
-function nameOf({ bucket, key, file }) {
-  const { key: accessKey, session } = who();
-  const user = session ? [session.provider.name, session.subject] : accessKey;
-  return REMEMBERED + JSON.stringify([user, bucket, key, file.size, file.lastModified]);
-}
+/** The name under which the upload's ID is stored. @param {Upload} upload */
+const nameOf = ({ bucket, key, file }) =>
+  REMEMBERED + JSON.stringify([currentUser(), bucket, key, file.size, file.lastModified]);
 
 /** @param {Upload} upload */
 const recall = (upload) => localStorage.getItem(nameOf(upload));

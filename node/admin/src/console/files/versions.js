@@ -1,8 +1,8 @@
 // The versioning state of a bucket, and listing and deleting versions.
 
 import { aclHeaders } from "./acl.js";
-import { copyObject } from "./copy.js";
-import { call, decodedKey, head, list, parse, read, removeObjects } from "./s3.js";
+import { restoreVersion } from "./copy.js";
+import { call, decodedKey, head, list, parse, pathOf, read, removeObjects } from "./s3.js";
 import { Refused } from "./session.js";
 
 /**
@@ -60,6 +60,7 @@ async function listVersions(bucket, query) {
       isDeleted: entry.localName === "DeleteMarker",
     })),
     nextKey: read(xml, "IsTruncated") === "true" ? decodedKey(xml, "NextKeyMarker") : null,
+    nextVersion: read(xml, "NextVersionIdMarker"),
   };
 }
 
@@ -112,7 +113,7 @@ export async function listHistory(bucket, key, after, count) {
 async function findHidden(bucket, key) {
   /** @type {Version[]} */
   const markers = [];
-  for (let after = /** @type {string | null} */ (null); ; ) {
+  for (let after = /** @type {string | null} */ (null); ;) {
     const page = await listHistory(bucket, key, after, 100);
     for (const version of page.versions) {
       if (!version.isDeleted) return { newest: version, markers };
@@ -133,38 +134,63 @@ async function writeReplacesVersion(bucket, { key, version }) {
 }
 
 /** Makes a copy of the newest version of a deleted object current. That needs only the write permission, and keeps the
- * deletion in the history. If no copy is possible, it removes the delete markers instead.
- * @param {string} bucket @param {string} key
+ * deletion in the history.
+ * @param {string} bucket @param {string} key @param {AbortSignal} stop
  */
-export async function undelete(bucket, key) {
+export async function undelete(bucket, key, stop) {
   const { newest, markers } = await findHidden(bucket, key);
   if (markers.length === 0) return;
-  // 400 is the response for an object with a customer-provided key.
-  const stored = await head(bucket, key, newest.version).catch(nullOn(400));
-  if (stored && !(await writeReplacesVersion(bucket, newest))) {
-    const source = { bucket, key, version: newest.version, stored };
-    const acl = await aclHeaders(bucket, key, newest.version);
-    const target = { bucket, key, acl, condition: { "if-none-match": "*" } };
-    await copyObject(source, target, () => {}, new AbortController().signal);
-    return;
+  if (await writeReplacesVersion(bucket, newest)) {
+    throw new Error("A copy would permanently replace another version, because versioning is suspended.");
   }
-  const [failed] = await removeObjects(bucket, markers);
-  if (!failed) return;
-  const cause = stored ? "versioning is suspended" : "the object has a customer-provided key (SSE-C)";
-  throw new Error(`Undeleting needs the owner's permission to delete versions, because ${cause}: ${failed.message}`);
+  const options = { acl: await aclHeaders(bucket, key, newest.version), condition: { "if-none-match": "*" } };
+  // 412 means that a client has written the key meanwhile, so it is no longer deleted.
+  await restoreVersion(bucket, newest, () => {}, stop, options).catch(nullOn(412));
+}
+
+/** Undeletes an object by erasing its deletion from the history. @param {string} bucket @param {string} key */
+export async function removeMarkers(bucket, key) {
+  const [failed] = await removeObjects(bucket, (await findHidden(bucket, key)).markers);
+  if (failed) throw new Error(failed.message);
+}
+
+/** Whether the caller may delete versions and delete markers of a key. The request names an ID that no version can have,
+ * which the node rejects with 400 once it has authorised the request.
+ * @param {string} bucket @param {string} key
+ */
+export const mayDeleteVersions = (bucket, key) =>
+  call("DELETE", pathOf(bucket, key), { query: { versionId: "permission-check" } }).then(
+    () => true,
+    (error) => error.status === 400,
+  );
+
+/** Yields all versions of one object, or of the objects below a prefix, in pages.
+ * @param {string} bucket @param {{ key: string } | { prefix: string }} target
+ */
+export async function* versionPages(bucket, target) {
+  const only = "key" in target ? target.key : null;
+  const prefix = "key" in target ? target.key : target.prefix;
+  for (let position = {}; ;) {
+    const { versions, nextKey, nextVersion } = await listVersions(bucket, { prefix, ...position });
+    yield versions.filter(({ key }) => only === null || key === only);
+    if (nextKey === null || (only !== null && nextKey !== only)) return;
+    position = { "key-marker": nextKey, "version-id-marker": nextVersion };
+  }
 }
 
 /** Permanently deletes all versions of one object or of all objects below a prefix, and yields the result of each batch.
  * The current version of a key is deleted last, and only if all others were. Otherwise a locked version or an interruption
  * would make an old version current.
  * @param {string} bucket @param {{ key: string } | { prefix: string }} target @param {boolean} bypassesGovernance
+ * @param {AbortSignal} stop
  */
-export async function* purge(bucket, target, bypassesGovernance) {
+export async function* purge(bucket, target, bypassesGovernance, stop) {
   const only = "key" in target ? target.key : null;
   const range = "key" in target ? { prefix: target.key, "max-keys": "100" } : target;
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const page = await listVersions(bucket, { ...range, "key-marker": after });
     const versions = page.versions.filter(({ key }) => only === null || key === only);
+    if (versions.length) stop.throwIfAborted();
     const older = versions.filter(({ isCurrent }) => !isCurrent);
     const failed = await removeObjects(bucket, older, bypassesGovernance);
     const blocked = new Set(failed.map(({ key }) => key));

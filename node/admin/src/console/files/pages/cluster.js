@@ -7,6 +7,7 @@ import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLo
 import { Bandwidth } from "./bandwidth.js";
 import { CodeDialog, CodingFacts, CodingNotes } from "./coding.js";
 import { Healing } from "./healing.js";
+import { Leaving } from "./leaving.js";
 import { Staged } from "./staged.js";
 import { NodeName } from "./zones.js";
 
@@ -47,6 +48,7 @@ export function Cluster({ status }) {
     </header>
     <${Live} sources=${[loaded, status]}>
       <${Nodes} layout=${layout} status=${status.value} open=${open} />
+      ${layout.nodes.map((/** @type {Node} */ node) => node.former_zone && html`<${Leaving} key=${node.id} node=${node} layout=${layout} status=${status.value} />`)}
       <div class="cards">
         <${Applied} layout=${layout} open=${open} />
         <${Staged} layout=${layout} reload=${reload} />
@@ -77,6 +79,14 @@ function Nodes({ layout, status, open }) {
         const peers = nodes.filter((other) => other !== id);
         return `to ${peers.map(nameOf).join()} via ${relays.map(nameOf).join(", ")}`;
       });
+  const unassigned = (/** @type {Node} */ node) => {
+    if (isUp(node)) {
+      const [label, style] = node.former_zone ? ["Add again…", "quiet"] : ["Assign role…", ""];
+      return html`<button type="button" class=${style} onClick=${() => open({ role: node })}>${label}</button>`;
+    }
+    const forget = () => open({ forget: node });
+    return node.no_role !== "leaving" && html`<button type="button" class="quiet" onClick=${forget}>Forget…</button>`;
+  };
   const nodes = [...layout.nodes].sort(
     (a, b) => (a.zone || "~").localeCompare(b.zone || "~") || a.id.localeCompare(b.id),
   );
@@ -94,7 +104,7 @@ function Nodes({ layout, status, open }) {
             ${node.tags.map((tag) => html` <span class="tag"><${Name} text=${tag} /></span>`)}
             ${node.host && node.host !== node.name && html`<div class="hint">host <${Name} text=${node.host} /></div>`}
           </th>
-          <td data-label="Zone">${node.zone && html`<${Name} text=${node.zone} />`}</td>
+          <td data-label="Zone">${node.former_zone && "formerly "}<${Name} text=${node.former_zone ?? node.zone} /></td>
           <td data-label="State" title=${node.problem ?? ""}>
             <span class=${isUp(node) ? "good" : "bad"}>${linkState(node, status)}</span>
             ${node.round_trip_ms !== null && html` <span class="hint">${node.round_trip_ms.toFixed(1)} ms</span>`}
@@ -105,9 +115,7 @@ function Nodes({ layout, status, open }) {
           <td class="actions">
             ${
               node.role === "none" && !staged.has(node.id)
-                ? isUp(node)
-                  ? html`<button type="button" onClick=${() => open({ role: node })}>Assign role…</button>`
-                  : html`<button type="button" class="quiet" onClick=${() => open({ forget: node })}>Forget…</button>`
+                ? unassigned(node)
                 : html`
                     ${node.role !== "none" && html`<button type="button" class=${isUp(node) ? "quiet" : ""} onClick=${() => replace(node)}>Replace…</button>`}
                     <button type="button" class="quiet" onClick=${() => open({ role: node })}>Edit…</button>
@@ -314,7 +322,7 @@ const RemoveDialog = ({ node, stage, onClose }) =>
     save=${() => stage({ change: "remove", node: node.id })}
     onClose=${onClose}
   >
-    <p>Its data is migrated to the other nodes. Keep it running until the migration has finished.</p>
+    <p>Its data is migrated to the other nodes. Keep it running until this page says that you can stop it.</p>
   <//>`;
 
 /** @param {{ node: Node, reload: () => Promise<void>, onClose: () => void }} props */

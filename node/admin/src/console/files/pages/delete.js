@@ -1,17 +1,21 @@
 // The dialog that deletes objects and folders: their current versions, or all versions permanently.
 
+import { Recovery } from "../confirm.js";
 import { listAll, removeObjects } from "../s3.js";
 import { some } from "../text.js";
-import { Checkbox, Dialog, html, Names, Problem, useAction, useLoad } from "../ui.js";
-import { useRef, useState } from "../vendor/hooks.mjs";
+import { Checkbox, ConfirmButton, Dialog, html, Names, Problem, useLoad } from "../ui.js";
+import { useTask } from "../unfinished.js";
+import { useState } from "../vendor/hooks.mjs";
 import { purge, visibleVersioning } from "../versions.js";
 import { Bypass } from "./lock.js";
+import { LockedVersions } from "./locked.js";
 
 /** Deletes the current versions, and yields the result of each batch.
- * @param {string} bucket @param {string[]} keys @param {string[]} folders
+ * @param {string} bucket @param {string[]} keys @param {string[]} folders @param {AbortSignal} stop
  */
-async function* removeCurrent(bucket, keys, folders) {
+async function* removeCurrent(bucket, keys, folders, stop) {
   const remove = async (/** @type {{ key: string }[]} */ objects) => {
+    if (objects.length) stop.throwIfAborted();
     const failed = await removeObjects(bucket, objects);
     return { deleted: objects.length - failed.length, failed };
   };
@@ -26,10 +30,12 @@ async function* removeCurrent(bucket, keys, folders) {
   }
 }
 
-/** @param {string} bucket @param {string[]} keys @param {string[]} folders @param {boolean} bypassesGovernance */
-async function* removeAllVersions(bucket, keys, folders, bypassesGovernance) {
-  for (const key of keys) yield* purge(bucket, { key }, bypassesGovernance);
-  for (const prefix of folders) yield* purge(bucket, { prefix }, bypassesGovernance);
+/** @param {string} bucket @param {string[]} keys @param {string[]} folders @param {boolean} bypassesGovernance
+ * @param {AbortSignal} stop
+ */
+async function* removeAllVersions(bucket, keys, folders, bypassesGovernance, stop) {
+  for (const key of keys) yield* purge(bucket, { key }, bypassesGovernance, stop);
+  for (const prefix of folders) yield* purge(bucket, { prefix }, bypassesGovernance, stop);
 }
 
 /** Deletes objects, and all objects in folders. An object whose key ends in a slash is not a folder.
@@ -47,26 +53,23 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
   const [wantsPermanent, setPermanent] = useState(false);
   const [bypasses, setBypasses] = useState(false);
   const [typed, setTyped] = useState("");
-  const stop = useRef(false);
-  const { isBusy, error, act } = useAction();
+  const { isBusy, isStopped, error, start, stopOr } = useTask();
   const names = [...folders, ...keys];
   const exists = (/** @type {string} */ name) => !alreadyDeleted.includes(name);
   const isPermanent = isWholeBucket ? Boolean(loaded?.state?.status) : wantsPermanent || !names.some(exists);
   const isConfirmed = !isWholeBucket || typed.trim() === bucket;
   const unit = isPermanent ? "version" : "object";
-  const work = async () => {
-    stop.current = false;
-    setDeleted(0);
+  const work = async (/** @type {AbortSignal} */ stop) => {
+    if (!isStopped) setDeleted(0);
     const batches = isPermanent
-      ? removeAllVersions(bucket, keys, folders, bypasses)
-      : removeCurrent(bucket, keys.filter(exists), folders);
+      ? removeAllVersions(bucket, keys, folders, bypasses, stop)
+      : removeCurrent(bucket, keys.filter(exists), folders, stop);
     let [failures, firstFailure] = [0, ""];
     try {
       for await (const { deleted, failed } of batches) {
         setDeleted((before) => before + deleted);
         failures += failed.length;
         if (failed[0]) firstFailure ||= `${failed[0].key}: ${failed[0].message}`;
-        if (stop.current) break;
       }
       if (failures) throw new Error(`${some(failures, unit)} could not be deleted. ${firstFailure}`);
       onClose();
@@ -74,15 +77,7 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
       await onDone();
     }
   };
-  const cancel = () => {
-    stop.current = true;
-    if (!isBusy) onClose();
-  };
-  const dismiss = () => {
-    stop.current = true;
-    onClose();
-  };
-  return html`<${Dialog} title=${isWholeBucket ? `Empty ${bucket}?` : `Delete ${some(names.length, "item")}?`} onClose=${dismiss}>
+  return html`<${Dialog} title=${isWholeBucket ? `Empty ${bucket}?` : `Delete ${some(names.length, "item")}?`} onClose=${stopOr(onClose)}>
     ${
       isWholeBucket
         ? html`<p><strong>All objects in this bucket are deleted.</strong> Its settings, K2V items and incomplete uploads are kept.</p>`
@@ -94,16 +89,18 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
       names.some(exists) &&
       html`<${Checkbox} label="Delete all versions permanently" checked=${isPermanent} disabled=${isBusy} onChange=${setPermanent} />`
     }
-    ${loaded?.state && html`<${Consequence} status=${loaded.state.status} isPermanent=${isPermanent} />`}
+    ${loaded && html`<${Consequence} status=${loaded.state?.status} isPermanent=${isPermanent} />`}
+    ${isPermanent && loaded?.state?.hasLock && !isBusy && html`<${LockedVersions} ...${{ bucket, keys, folders }} />`}
     ${isPermanent && loaded?.state?.hasLock && html`<${Bypass} checked=${bypasses} disabled=${isBusy} onChange=${setBypasses} />`}
     ${isWholeBucket && html`<label>Enter the name of the bucket to confirm <input autofocus spellcheck="false" autocapitalize="off" disabled=${isBusy} onInput=${(/** @type {any} */ { target }) => setTyped(target.value)} /></label>`}
     <p role="status">${(isBusy || (error && deleted > 0)) && `${some(deleted, unit)} deleted${isBusy ? "…" : "."}`}</p>
+    ${isStopped && html`<p class="notice warning" role="alert">Stopped after ${some(deleted, unit)}. The other ${unit}s are not deleted yet.</p>`}
     <${Problem} error=${error ?? unloaded} />
     <footer>
-      <button type="button" autofocus=${!isWholeBucket} onClick=${cancel}>${isBusy ? "Stop" : "Cancel"}</button>
-      <button type="button" class="danger" disabled=${isBusy || !loaded || !isConfirmed} onClick=${() => act(work)}>
-        ${isWholeBucket ? "Empty bucket" : isPermanent ? "Delete permanently" : "Delete"}
-      </button>
+      <button type="button" autofocus=${!isWholeBucket} onClick=${stopOr(onClose)}>${isBusy ? "Stop" : isStopped ? "Close" : "Cancel"}</button>
+      <${ConfirmButton} about=${Boolean(loaded)} disabled=${isBusy || !loaded || !isConfirmed} onClick=${() => start(work)}>
+        ${isStopped ? "Continue deleting" : isWholeBucket ? "Empty bucket" : isPermanent ? "Delete permanently" : "Delete"}
+      <//>
     </footer>
   <//>`;
 }
@@ -112,7 +109,7 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
 export const EmptyBucketDialog = (props) =>
   html`<${DeleteDialog} ...${props} keys=${[]} folders=${[""]} isWholeBucket=${true} />`;
 
-/** Whether the deletion can be undone. @param {{ status: string, isPermanent: boolean }} props */
+/** Whether the deletion can be undone. @param {{ status?: string, isPermanent: boolean }} props */
 function Consequence({ status, isPermanent }) {
   if (isPermanent) {
     return html`<p class="notice warning">
@@ -123,11 +120,5 @@ function Consequence({ status, isPermanent }) {
   if (status === "Enabled") {
     return html`<p class="notice">This can be undone: the versions are kept, and “Show deleted objects” lists them.</p>`;
   }
-  if (status === "Suspended") {
-    return html`<p class="notice warning">
-      Versioning is suspended. Versions that were written while it was enabled are kept. Any other version is deleted
-      permanently.
-    </p>`;
-  }
-  return html`<p>This cannot be undone.</p>`;
+  return html`<${Recovery} status=${status} />`;
 }

@@ -9,7 +9,7 @@ import { save } from "./object.js";
  * @typedef {import("../listing.js").Entry} Entry
  * @typedef {import("../listing.js").Order} Order
  * @typedef {{ bucket: string, prefix: string, isVersioned: boolean, open: (dialog: any) => void,
- *   onUndelete: false | ((key: string) => void) }} RowProps
+ *   canWrite: boolean }} RowProps
  */
 
 /** @type {{ column: Order["column"], title: string }[]} */
@@ -21,6 +21,12 @@ const COLUMNS = [
 
 /** The address of a folder in the console. @param {string} bucket @param {string} prefix */
 export const place = (bucket, prefix) => `#/buckets/${bucket}${prefix && `?prefix=${encodeURIComponent(prefix)}`}`;
+
+/** The keys of the objects and of the folders among entries. @param {Entry[]} entries */
+export const targetsOf = (entries) => ({
+  keys: entries.filter(({ item }) => item).map(({ key }) => key),
+  folders: entries.filter(({ item }) => !item).map(({ key }) => key),
+});
 
 /** `chosen` has the selected entries.
  * @param {RowProps & { entries: Entry[], order: Order, onSort: (order: Order) => void, chosen: Entry[],
@@ -59,7 +65,7 @@ export function Entries({ entries, order, onSort, chosen, onChoose, ...row }) {
 }
 
 /** @param {RowProps & { entry: Entry, isChosen: boolean, toggle: () => void }} props */
-function Row({ bucket, prefix, isVersioned, open, onUndelete, entry, isChosen, toggle }) {
+function Row({ bucket, prefix, isVersioned, open, canWrite, entry, isChosen, toggle }) {
   const { key, item, isDeleted } = entry;
   const name = key.slice(prefix.length) || key;
   const action = (/** @type {string} */ title, /** @type {string} */ label, /** @type {() => void} */ onClick) =>
@@ -82,7 +88,7 @@ function Row({ bucket, prefix, isVersioned, open, onUndelete, entry, isChosen, t
     <td class="modified">${item && date(item.modified)}</td>
     <td class="actions">
       ${item && (isVersioned || isDeleted) && action("Versions", "Versions of", () => open({ history: key }))}
-      ${item && isDeleted && onUndelete && action("Undelete", "Undelete", () => onUndelete(key))}
+      ${isDeleted && canWrite && action("Undelete", "Undelete", () => open({ undelete: targetsOf([entry]) }))}
       ${item && !isDeleted && action("Link", "Link to", () => open({ link: item }))}
       ${!isDeleted && action("Download", "Download", download)}
     </td>

@@ -3,11 +3,12 @@
 import { restoreVersion } from "../copy.js";
 import { removeObjects } from "../s3.js";
 import { bytes, versionDate } from "../text.js";
-import { Dialog, FormDialog, html, Name, Pager, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { Dialog, FormDialog, html, Name, Pager, Problem, useDialog, useLoad } from "../ui.js";
 import { useEffect, useMemo, useState } from "../vendor/hooks.mjs";
-import { listHistory, undelete } from "../versions.js";
+import { listHistory } from "../versions.js";
 import { Bypass, LockDialog, LockFacts, loadLock } from "./lock.js";
 import { Details, nameOf, save } from "./object.js";
+import { UndeleteDialog } from "./undelete.js";
 
 /**
  * @typedef {import("../versions.js").Version} Version
@@ -30,7 +31,6 @@ export function HistoryDialog({ bucket, objectKey: key, versioning, canWrite, on
     reload,
   } = useLoad(() => listHistory(bucket, key, after, PAGE_VERSIONS), [bucket, key, after]);
   const { dialog, open, close } = useDialog();
-  const undeletion = useAction();
   useEffect(() => {
     // The last version of this page was deleted.
     if (page?.versions.length === 0 && after) setPages(pages.slice(0, -1));
@@ -46,17 +46,15 @@ export function HistoryDialog({ bucket, objectKey: key, versioning, canWrite, on
   if (dialog.show) return html`<${VersionDialog} ...${shared} version=${dialog.show} />`;
   if (dialog.lock) return html`<${LockDialog} ...${shared} version=${dialog.lock} />`;
   if (dialog.restore) return html`<${RestoreDialog} ...${shared} version=${dialog.restore} onDone=${restored} />`;
+  if (dialog.undelete) return html`<${UndeleteDialog} ...${shared} keys=${[key]} onDone=${changed} />`;
   if (dialog.delete) return html`<${DeleteVersionDialog} ...${shared} version=${dialog.delete} onDone=${changed} />`;
 
   const actions = (/** @type {Version} */ version) => {
     const { isCurrent, isDeleted } = version;
     const button = (/** @type {string} */ label, /** @type {() => unknown} */ run) =>
-      html`<button type="button" class="quiet" disabled=${undeletion.isBusy} onClick=${run}>${label}</button>`;
+      html`<button type="button" class="quiet" onClick=${run}>${label}</button>`;
     return [
-      canWrite &&
-        isDeleted &&
-        isCurrent &&
-        button("Undelete", () => undeletion.act(() => undelete(bucket, key).then(changed))),
+      canWrite && isDeleted && isCurrent && button("Undelete", () => open({ undelete: true })),
       canWrite && !isDeleted && !isCurrent && button("Restore…", () => open({ restore: version })),
       !isDeleted && button("Download", () => save(bucket, key, version.version)),
       !isDeleted && versioning.hasLock && button("Lock…", () => open({ lock: version })),
@@ -64,7 +62,7 @@ export function HistoryDialog({ bucket, objectKey: key, versioning, canWrite, on
     ];
   };
   return html`<${Dialog} title=${html`Versions of <${Name} text=${nameOf(key)} />`} isWide=${true} onClose=${onClose}>
-    <${Problem} error=${undeletion.error ?? error} />
+    <${Problem} error=${error} />
     ${page?.versions.length === 0 && html`<p class="empty">This object has no versions.</p>`}
     ${
       page?.versions[0] &&
@@ -119,7 +117,7 @@ function RestoreDialog({ bucket, version, versioning, onDone, onClose }) {
   const stop = useMemo(() => new AbortController(), []);
   useEffect(() => () => stop.abort(), []);
   const restore = () => restoreVersion(bucket, version, setCopied, stop.signal).then(onDone);
-  return html`<${FormDialog} title="Restore this version?" button="Restore" save=${restore} onClose=${onClose}>
+  return html`<${FormDialog} title="Restore this version?" button="Restore" isDanger=${versioning.status !== "Enabled"} save=${restore} onClose=${onClose}>
     <${Facts} version=${version} />
     ${
       versioning.status === "Enabled"

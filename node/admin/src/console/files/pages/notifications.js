@@ -1,8 +1,8 @@
 // The destinations to which the cluster reports its problems.
 
 import { POLL_SECONDS } from "../health.js";
-import { admin } from "../session.js";
-import { duration, some } from "../text.js";
+import { admin, now, Refused } from "../session.js";
+import { date, duration, some } from "../text.js";
 import { FormDialog, html, Live, Name, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { EntityTable, pathOf, RemoveDialog, textOf } from "./entities.js";
@@ -22,6 +22,9 @@ const SERVICES = {
   },
 };
 
+/** The node does not record tests, so this tab keeps a failure until a test succeeds. @param {string} name */
+const failedTestItem = (name) => `trellis-failed-test:${name}`;
+
 export function Notifications() {
   const destinations = useLoad(() => admin("GET", "/v1/notifications"), [], POLL_SECONDS);
   const { dialog, open, close } = useDialog();
@@ -35,11 +38,21 @@ export function Notifications() {
     const name = textOf(form, "name") || kind;
     const request = { kind, url: textOf(form, "url"), after_s: minutes ? Number(minutes) * 60 : null };
     await admin("POST", pathOf("notifications", name), request);
+    sessionStorage.removeItem(failedTestItem(name));
     await destinations.reload();
     setTested(name);
   };
   const test = async () => {
-    await admin("POST", `${pathOf("notifications", dialog.test)}/test`);
+    const item = failedTestItem(dialog.test);
+    try {
+      await admin("POST", `${pathOf("notifications", dialog.test)}/test`);
+    } catch (error) {
+      // Any other status is not a result of the test.
+      if (error instanceof Refused && error.status === 424)
+        sessionStorage.setItem(item, `${date(now())}: ${error.message}`);
+      throw error;
+    }
+    sessionStorage.removeItem(item);
     setTested(dialog.test);
   };
   const remove = async () => {
@@ -52,9 +65,7 @@ export function Notifications() {
       html`<${Name} text=${name} />`,
       SERVICES[kind].title,
       after_s ? `Problems that last ${duration(after_s)}` : "Heartbeats",
-      failure
-        ? html`<span class="bad">${some(failure.attempts, "attempt")} failed</span>, last on node <${Name} text=${failure.sender} />: ${failure.error}`
-        : html`<span class="good">✓ OK</span>`,
+      html`<${Delivery} failure=${failure} failedTest=${sessionStorage.getItem(failedTestItem(name))} />`,
     ],
     actions: { Test: () => show({ test: name }), Delete: () => show({ remove: name }) },
   });
@@ -88,6 +99,13 @@ export function Notifications() {
     }
   `;
 }
+
+/** @param {{ failure: Destination["failure"], failedTest: string | null }} props */
+const Delivery = ({ failure, failedTest }) => html`
+  ${failure && html`<div><span class="bad">${some(failure.attempts, "attempt")} failed</span>, last on node <${Name} text=${failure.sender} />: ${failure.error}</div>`}
+  ${failedTest && html`<div class="bad">${failedTest}</div>`}
+  ${!failure && !failedTest && html`<span class="good">✓ No failure is known</span>`}
+`;
 
 /** @param {{ save: (form: FormData) => Promise<void>, onClose: () => void }} props */
 function AddDialog({ save, onClose }) {

@@ -6,16 +6,17 @@ import { count, some } from "../text.js";
 import { Checkbox, FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
 import { add } from "../uploads.js";
 import { useEffect, useMemo, useRef, useState } from "../vendor/hooks.mjs";
-import { undelete, visibleVersioning } from "../versions.js";
+import { visibleVersioning } from "../versions.js";
 import { DeleteDialog } from "./delete.js";
 import { DownloadDialog } from "./download.js";
-import { Entries, place } from "./entries.js";
+import { Entries, place, targetsOf } from "./entries.js";
 import { dropped, picked } from "./files.js";
 import { canWriteSomewhere, OwnFolders, permissionsAt } from "./folders.js";
 import { HistoryDialog } from "./history.js";
 import { LinkDialog, ObjectPane, save } from "./object.js";
 import { RestoreFolderDialog } from "./restore.js";
-import { TransferDialog } from "./transfer.js";
+import { TransferDialog, UnfinishedTransfers } from "./transfer.js";
+import { UndeleteDialog } from "./undelete.js";
 import { useUploads } from "./uploads.js";
 
 /**
@@ -78,7 +79,6 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
   const [wantedPage, setPage] = useState(0);
   const [chosenKeys, setChosenKeys] = useState(/** @type {Set<string>} */ (new Set()));
   const { dialog, open, close } = useDialog();
-  const undeletion = useAction();
   const isReordered = order.column !== "name" || order.isDescending;
   const { listing, error, isLoadingMore, reload, loadMore } = useListing(
     { bucket, prefix, ...search, showsDeleted },
@@ -118,7 +118,6 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
   const isVersioned = Boolean(versioning);
   const isQuery = search.scope === "query" && search.text !== "";
   const isUnlistable = !search.text && !showsDeleted && error instanceof Refused && error.code === "AccessDenied";
-  const onUndelete = (/** @type {string} */ key) => undeletion.act(() => undelete(bucket, key).then(changed));
   const download = () =>
     chosen.length === 1 && chosen[0]?.item ? save(bucket, chosen[0].key) : open({ download: chosen });
   const actions = (/** @type {Entry[]} */ targets, /** @type {string} */ deleteLabel) =>
@@ -156,7 +155,8 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
         ${actions(chosen, `Delete ${some(chosen.length, "item")}`)}
       </div>`
     }
-    <${Problem} error=${undeletion.error ?? (isUnlistable ? null : error)} />
+    ${!dialog.transfer && html`<${UnfinishedTransfers} bucket=${bucket} onContinue=${(/** @type {object} */ transfer) => open({ transfer })} />`}
+    <${Problem} error=${isUnlistable ? null : error} />
     ${isUnlistable && html`<p class="empty">You may not list this folder. That requires the permission <code>s3:ListBucket</code>.</p>`}
     ${
       listing?.next &&
@@ -176,7 +176,7 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
         ...${{ bucket, prefix, isVersioned, open, entries, order, chosen }}
         onSort=${fromStart(setOrder)}
         onChoose=${(/** @type {Entry[]} */ next) => setChosenKeys(new Set(next.map(({ key }) => key)))}
-        onUndelete=${mine.writes && onUndelete}
+        canWrite=${mine.writes}
       />`
     }
     ${listing && !entries.length && html`<${Nothing} text=${search.text} mine=${mine} />`}
@@ -189,22 +189,24 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     ${dialog.download && html`<${DownloadDialog} bucket=${bucket} prefix=${prefix} entries=${dialog.download} onClose=${close} />`}
     ${dialog.transfer && html`<${TransferDialog} ...${{ me, bucket, prefix, isVersioned }} ...${dialog.transfer} onDone=${changed} onClose=${close} />`}
     ${dialog.delete && html`<${DeleteDialog} bucket=${bucket} ...${dialog.delete} onDone=${changed} onClose=${close} />`}
+    ${dialog.undelete && html`<${UndeleteDialog} bucket=${bucket} ...${dialog.undelete} onDone=${changed} onClose=${close} />`}
     ${dialog.folder && html`<${FolderDialog} bucket=${bucket} prefix=${prefix} onClose=${close} />`}
   <//>`;
 }
 
-/** The buttons that rename, move, copy and delete entries.
+/** The buttons that undelete, rename, move, copy and delete entries.
  * @param {{ me: import("../main.js").Me, mine: import("../main.js").MyBucket, entries: Entry[], deleteLabel: string,
  *   open: (dialog: any) => void }} props
  */
 function Actions({ me, mine, entries, deleteLabel, open }) {
-  const keys = (/** @type {(entry: Entry) => unknown} */ test) => entries.filter(test).map(({ key }) => key);
-  const alreadyDeleted = keys(({ isDeleted }) => isDeleted);
-  const targets = { keys: keys(({ item }) => item), folders: keys(({ item }) => !item), alreadyDeleted };
+  const deleted = entries.filter(({ isDeleted }) => isDeleted);
+  const alreadyDeleted = deleted.map(({ key }) => key);
+  const targets = { ...targetsOf(entries), alreadyDeleted };
   const transfer = (/** @type {string} */ action) =>
     !alreadyDeleted.length &&
     html`<button type="button" onClick=${() => open({ transfer: { action, entries } })}>${action}…</button>`;
   return html`
+    ${mine.writes && deleted.length > 0 && html`<button type="button" onClick=${() => open({ undelete: targetsOf(deleted) })}>Undelete…</button>`}
     ${mine.writes && entries.length === 1 && transfer("Rename")}
     ${mine.writes && transfer("Move")}
     ${me.buckets.some(canWriteSomewhere) && transfer("Copy")}

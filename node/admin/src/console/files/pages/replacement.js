@@ -105,6 +105,9 @@ function Forget({ old, handover, reload }) {
   const { isBusy, error, act } = useAction();
   const forget = () => admin("POST", "/v1/nodes/forget", { node: old.id }).then(reload);
   if (handover && !handover.is_empty) return html`<p class="notice warning">The old node ${handover.summary}.</p>`;
+  if (!handover && isUp(old) && old.no_role !== "kept" && old.no_role !== "lost") {
+    return html`<p class="notice warning">Keep the old node running until it reports that it has handed over all its data.</p>`;
+  }
   return html`<section class="card">
     <p>All data has been copied. ${isUp(old) ? "Stop the old node, then remove it" : "Remove the old node"} from the list of nodes.</p>
     ${old.no_role === "kept" && html`<p class="notice warning">Keep its disks: they may hold data that was lost when a layout was forced.</p>`}

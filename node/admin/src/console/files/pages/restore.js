@@ -2,8 +2,9 @@
 
 import { admin, now } from "../session.js";
 import { bytes, count, exactDate, localInput, sentence, some, versionDate } from "../text.js";
-import { Checkbox, Dialog, html, Name, Problem, useAction } from "../ui.js";
-import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
+import { Checkbox, ConfirmButton, Dialog, html, Name, Problem } from "../ui.js";
+import { useTask } from "../unfinished.js";
+import { useState } from "../vendor/hooks.mjs";
 
 /**
  * @typedef {{ objects: number, bytes: number, sample: string[] }} Group
@@ -23,15 +24,18 @@ const GROUPS = [
   { name: "undelete", title: "Undeleted", isChange: true },
   { name: "hide", title: "Deleted, because they did not exist then", isChange: true },
   { name: "keep", title: "Kept, although they did not exist then", isChange: false },
+  { name: "no_history", title: "Left alone, because they have no history for that time", isChange: false },
   { name: "unchanged", title: "Unchanged", isChange: false },
 ];
 
+/** @type {Group} */
+const EMPTY_GROUP = { objects: 0, bytes: 0, sample: [] };
 /** @type {Report} */
 const EMPTY = { groups: {}, expiring: [], ambiguous: [], failed: 0, failures: [], cursor: null, isComplete: false };
 
 /** Adds a response of the admin API to a report. @param {Report} report @param {any} page @returns {Report} */
 function add(report, page) {
-  const sum = (/** @type {Group} */ next, /** @type {Group} */ before = { objects: 0, bytes: 0, sample: [] }) => ({
+  const sum = (next = EMPTY_GROUP, before = EMPTY_GROUP) => ({
     objects: before.objects + next.objects,
     bytes: before.bytes + next.bytes,
     sample: [...before.sample, ...next.sample].slice(0, EXAMPLES_MAX),
@@ -68,35 +72,27 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
   const [keepsNewer, setKeepsNewer] = useState(false);
   const [preview, setPreview] = useState(/** @type {Report | null} */ (null));
   const [result, setResult] = useState(/** @type {Report | null} */ (null));
-  const { isBusy, error, act } = useAction();
-  const stop = useRef(false);
-  useEffect(
-    () => () => {
-      stop.current = true;
-    },
-    [],
-  );
+  const { isBusy, error, start, stopOr } = useTask();
   const toMs = new Date(time).getTime();
 
-  const run = async (/** @type {boolean} */ isDryRun, /** @type {Report} */ report) => {
+  const run = async (
+    /** @type {boolean} */ isDryRun,
+    /** @type {Report} */ report,
+    /** @type {AbortSignal} */ stop,
+  ) => {
     const show = isDryRun ? setPreview : setResult;
     const request = { prefix, to_ms: toMs, dry_run: isDryRun, keep_newer: keepsNewer };
-    stop.current = false;
     show(report);
-    while (!report.isComplete && !stop.current) {
+    while (!report.isComplete && !stop.aborted) {
       report = add(report, await admin("POST", `/v1/buckets/${bucket}/restore`, { ...request, cursor: report.cursor }));
       show(report);
     }
   };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    if (!result) void act(() => run(true, EMPTY));
+    if (!result) void start((stop) => run(true, EMPTY, stop));
   };
-  const restore = () => act(() => run(false, result ?? EMPTY).finally(onChanged));
-  const cancel = () => {
-    stop.current = true;
-    if (!isBusy) onClose();
-  };
+  const restore = () => start((stop) => run(false, result ?? EMPTY, stop).finally(onChanged));
   /** A preview is valid only for the choices that it was made with. @template T @param {(value: T) => void} set */
   const choose = (set) => (/** @type {T} */ value) => {
     set(value);
@@ -108,7 +104,7 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
     choose(setTime)(`${localInput(ms)}.${String(ms % 1000).padStart(3, "0")}`);
   const changes = preview?.isComplete && !ambiguous.length ? changesOf(preview) : 0;
   const shown = result ?? preview;
-  return html`<${Dialog} title="Restore folder to a point in time" isWide=${true} onClose=${onClose}>
+  return html`<${Dialog} title="Restore folder to a point in time" isWide=${true} onClose=${stopOr(onClose)}>
     <form onSubmit=${submit}>
       <p>
         Restores ${prefix ? html`<strong><${Name} text=${prefix} /></strong> and its subfolders` : html`<strong>the whole bucket</strong>`}.
@@ -134,14 +130,14 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
       ${shown && !ambiguous.length && html`<${Summary} report=${shown} />`}
       <${Problem} error=${error} />
       <footer>
-        <button type="button" onClick=${cancel}>${isBusy ? "Stop" : result ? "Close" : "Cancel"}</button>
+        <button type="button" onClick=${stopOr(onClose)}>${isBusy ? "Stop" : result ? "Close" : "Cancel"}</button>
         ${!result && html`<button class=${changes ? "" : "primary"} disabled=${isBusy}>Preview</button>`}
         ${
           changes > 0 &&
           !result?.isComplete &&
-          html`<button type="button" class="primary" disabled=${isBusy} onClick=${restore}>
+          html`<${ConfirmButton} disabled=${isBusy} onClick=${restore}>
             ${result ? "Resume" : `Apply ${some(changes, "change")}`}
-          </button>`
+          <//>`
         }
       </footer>
     </form>
@@ -152,7 +148,9 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
 function status(preview, result, isBusy, toMs) {
   if (result) {
     const changed = `${some(changesOf(result), "object")} changed`;
-    if (!result.isComplete) return isBusy ? `Restoring: ${changed}…` : `The restore is incomplete: ${changed}.`;
+    const planned = some(changesOf(preview ?? EMPTY), "planned change");
+    if (!result.isComplete)
+      return isBusy ? `Restoring: ${changed}…` : `The restore is incomplete: ${changed}, of ${planned}.`;
     return result.failed ? `Finished with errors: ${changed}.` : `Restored to ${versionDate(toMs)}: ${changed}.`;
   }
   if (!preview) return "";
@@ -179,14 +177,14 @@ function Ambiguity({ writes, toMs, onChoose }) {
 
 /** @param {{ report: Report }} props */
 function Summary({ report }) {
-  const rows = GROUPS.flatMap(({ name, title, isChange }) => {
+  const rows = GROUPS.flatMap(({ name, title }) => {
     const group = report.groups[name];
     if (!group?.objects) return [];
     const examples = group.sample.map((key, index) => [index > 0 && ", ", html`<${Name} text=${key} />`]);
     return html`<tr key=${name}>
       <th scope="row">
         ${title}
-        ${isChange && html`<div class="hint">${examples}${group.objects > group.sample.length && ", …"}</div>`}
+        ${name !== "unchanged" && name !== "keep" && html`<div class="hint">${examples}${group.objects > group.sample.length && ", …"}</div>`}
       </th>
       <td class="number">${count(group.objects)}</td>
       <td class="number">${bytes(group.bytes)}</td>
@@ -199,6 +197,13 @@ function Summary({ report }) {
         <thead><tr><th>Effect</th><th class="number">Objects</th><th class="number">Size</th></tr></thead>
         <tbody>${rows}</tbody>
       </table>`
+    }
+    ${
+      Boolean(report.groups.no_history?.objects) &&
+      html`<p class="notice warning">
+        No history exists for objects whose oldest version was written after that time, while versioning was not enabled.
+        They may have existed with other content, so the restore does not change them.
+      </p>`
     }
     ${report.expiring.map(
       ({ rule, objects, first_ms }) =>

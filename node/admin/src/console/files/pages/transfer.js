@@ -1,10 +1,13 @@
 // The dialog that renames, moves or copies objects and folders.
 
+import { Recovery } from "../confirm.js";
 import { list } from "../s3.js";
 import { count, some } from "../text.js";
-import { plan, run } from "../transfer.js";
-import { Dialog, html, Name, Names, Problem, useAction, useLoad, useUnmountSignal } from "../ui.js";
-import { useRef, useState } from "../vendor/hooks.mjs";
+import { forget, plan, remember, remembered, run, withWholeFolders } from "../transfer.js";
+import { ConfirmButton, Dialog, html, Name, Names, Problem, useLoad } from "../ui.js";
+import { itemsOf, Remaining, useTask } from "../unfinished.js";
+import { useEffect, useState } from "../vendor/hooks.mjs";
+import { visibleVersioning } from "../versions.js";
 import { canWriteSomewhere } from "./folders.js";
 import { nameOf } from "./object.js";
 
@@ -12,46 +15,79 @@ import { nameOf } from "./object.js";
  * @typedef {import("../listing.js").Entry} Entry
  * @typedef {import("../transfer.js").Outcome} Outcome
  * @typedef {import("../transfer.js").Step} Step
+ * @typedef {import("../transfer.js").Transfer} Transfer
  */
 
 const PAST_TENSE = { Rename: "renamed", Move: "moved", Copy: "copied" };
 
 const parentOf = (/** @type {string} */ key) => key.slice(0, -nameOf(key).length);
 
-/** @param {{ me: import("../main.js").Me, bucket: string, prefix: string, action: keyof typeof PAST_TENSE, entries: Entry[],
- *   isVersioned: boolean, onDone: () => Promise<void>, onClose: () => void }} props
+/** @type {Outcome} */
+const NOTHING = { done: 0, conflicts: [], failures: [], untried: [] };
+
+const remainingOf = (/** @type {Outcome} */ outcome) => outcome.conflicts.length + itemsOf(outcome).length;
+
+/** With `resumed`, the dialog continues that transfer at once.
+ * @param {{ me: import("../main.js").Me, bucket: string, prefix: string, action: Transfer["action"], entries: Entry[],
+ *   resumed?: Transfer, isVersioned: boolean, onDone: () => Promise<void>, onClose: () => void }} props
  */
-export function TransferDialog({ me, bucket, prefix, action, entries, isVersioned, onDone, onClose }) {
+export function TransferDialog({
+  me,
+  bucket,
+  prefix,
+  action,
+  entries: selection,
+  resumed,
+  isVersioned,
+  onDone,
+  onClose,
+}) {
   const writable = me.buckets.filter(canWriteSomewhere).map(({ name }) => name);
   const [toBucket, setToBucket] = useState(writable.includes(bucket) ? bucket : (writable[0] ?? ""));
   const [folder, setFolder] = useState(prefix);
   const [progress, setProgress] = useState(/** @type {{ finished: number, of: number } | null} */ (null));
-  const [outcome, setOutcome] = useState(/** @type {Outcome | null} */ (null));
-  const { isBusy, error, act } = useAction();
-  const closed = useUnmountSignal();
-  const stopper = useRef(new AbortController());
-  const transfer = { bucket, toBucket, isMove: action !== "Copy" };
+  const [result, setResult] = useState(
+    /** @type {{ transfer: Transfer, outcome: Outcome, versioning?: string } | null} */ (null),
+  );
+  const { isBusy, error, start, stopOr } = useTask();
+  const entries = withWholeFolders(selection);
   const only = entries.length === 1 ? entries[0] : undefined;
   const oldName = only && nameOf(only.key).replace(/\/$/, "");
 
-  const start = (/** @type {(stop: AbortSignal) => Promise<Step[]>} */ prepare) =>
-    act(async () => {
-      stopper.current = new AbortController();
-      const stop = AbortSignal.any([closed, stopper.current.signal]);
+  /** @param {Transfer} transfer @param {Step[] | null} chosen The steps to run, or null for all.
+   * @param {Outcome} before The outcome of the other steps.
+   */
+  const proceed = (transfer, chosen, before) =>
+    start(async (stop) => {
       setProgress(null);
-      const steps = await prepare(stop);
-      const report = (/** @type {number} */ finished) => setProgress({ finished, of: steps.length });
-      report(0);
-      const { done, conflicts, failures } = await run(transfer, steps, report, stop);
-      const all = {
-        done: (outcome?.done ?? 0) + done,
-        conflicts,
-        failures: [...(outcome?.failures ?? []), ...failures],
+      const steps = chosen ?? (await plan(transfer, stop));
+      const record = (/** @type {number} */ remaining) => {
+        // A single object cannot be left split.
+        if (remaining > 0 && (entries.length > 1 || !only?.item)) remember(transfer, remaining);
+        else forget(transfer);
       };
+      const report = (/** @type {number} */ finished, /** @type {number} */ done) => {
+        setProgress({ finished, of: steps.length });
+        record(remainingOf(before) + steps.length - done);
+      };
+      report(0, 0);
+      const { done, conflicts, failures, untried } = await run(transfer, steps, report, stop);
+      const outcome = {
+        done: before.done + done,
+        conflicts: [...before.conflicts, ...conflicts],
+        failures: [...before.failures, ...failures],
+        untried: [...before.untried, ...untried],
+      };
+      record(remainingOf(outcome));
       await onDone();
-      if (done === steps.length && !all.failures.length) onClose();
-      else setOutcome(all);
+      if (!remainingOf(outcome)) return onClose();
+      // A failure only makes the warning stricter.
+      const state = outcome.conflicts.length ? await visibleVersioning(transfer.toBucket).catch(() => null) : null;
+      setResult({ transfer, outcome, versioning: state?.status });
     });
+  useEffect(() => {
+    if (resumed) void proceed({ ...resumed, isResumed: true }, null, NOTHING);
+  }, []);
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const name = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get("name"));
@@ -64,44 +100,70 @@ export function TransferDialog({ me, bucket, prefix, action, entries, isVersione
       const last = isRenamed ? name.replace(/\/+$/, "") + (key.endsWith("/") ? "/" : "") : nameOf(key);
       return (action === "Rename" ? parentOf(key) : destination) + last;
     };
-    void start((stop) => plan(transfer, entries, target, stop));
+    const targets = entries.map((entry) => ({ ...entry, to: target(entry) }));
+    void proceed({ action, bucket, toBucket, entries: targets }, null, NOTHING);
   };
 
-  const subject = only ? html`<${Name} text=${nameOf(only.key)} />` : some(entries.length, "item");
-  return html`<${Dialog} title=${html`${action} ${subject}`} onClose=${onClose}>
+  const subject = only ? html`<${Name} text=${only.key} />` : some(entries.length, "item");
+  const form = html`<fieldset disabled=${isBusy}>
+    ${action !== "Rename" && html`<${Destination} ...${{ writable, toBucket, setToBucket, folder, setFolder }} />`}
+    ${only && html`<label>Name <input name="name" required pattern="[^\\/].*" spellcheck="false" autofocus=${action === "Rename"} defaultValue=${oldName} /></label>`}
+    <p class="hint">
+      ${entries.some(({ item }) => !item) && `A folder is ${PAST_TENSE[action]} with all its objects. `}
+      You are asked before any object is replaced.
+      ${isVersioned && action !== "Copy" && " Earlier versions stay under the old name."}
+    </p>
+  </fieldset>`;
+  const choices = (/** @type {NonNullable<typeof result>} */ { transfer, outcome }) => {
+    const { conflicts } = outcome;
+    const others = itemsOf(outcome);
+    const skip = () => {
+      forget(transfer);
+      onClose();
+    };
+    const resume = () => proceed(transfer, others, { ...outcome, failures: [], untried: [] });
+    const replace = () => proceed(transfer, conflicts, { ...outcome, conflicts: [] });
+    return html`
+      <button type="button" onClick=${stopOr(others.length ? onClose : skip)}>${isBusy ? "Stop" : others.length ? "Close" : "Skip"}</button>
+      ${conflicts.length > 0 && html`<${ConfirmButton} about=${outcome} disabled=${isBusy} onClick=${replace}>Replace ${some(conflicts.length, "object")}<//>`}
+      ${others.length > 0 && html`<button type="button" class="primary" disabled=${isBusy} onClick=${resume}>Continue</button>`}
+    `;
+  };
+  return html`<${Dialog} title=${html`${action} ${subject}`} onClose=${stopOr(onClose)}>
     <form onSubmit=${submit}>
-      ${
-        outcome
-          ? html`<${Result} outcome=${outcome} verb=${PAST_TENSE[action]} />`
-          : html`<fieldset disabled=${isBusy}>
-              ${action !== "Rename" && html`<${Destination} ...${{ writable, toBucket, setToBucket, folder, setFolder }} />`}
-              ${only && html`<label>Name <input name="name" required pattern="[^\\/].*" spellcheck="false" autofocus=${action === "Rename"} defaultValue=${oldName} /></label>`}
-              <p class="hint">
-                You are asked before any object is replaced.
-                ${isVersioned && transfer.isMove && " Earlier versions stay under the old name."}
-              </p>
-            </fieldset>`
-      }
+      ${result ? html`<${Result} ...${result} />` : !resumed && form}
       ${
         isBusy &&
         html`<p role="status">${progress ? `${count(progress.finished)} of ${some(progress.of, "object")}` : "Listing objects…"}</p>
           ${progress && html`<progress aria-label=${action} max=${progress.of} value=${progress.finished}></progress>`}`
       }
-      <${Problem} error=${error?.name === "AbortError" ? null : error} />
+      <${Problem} error=${error} />
       <footer>
-        <button type="button" onClick=${isBusy ? () => stopper.current.abort() : onClose}>
-          ${isBusy ? "Stop" : outcome ? (outcome.conflicts.length ? "Skip" : "Done") : "Cancel"}
-        </button>
-        ${!outcome && html`<button class="primary" disabled=${isBusy}>${action}</button>`}
-        ${
-          outcome?.conflicts[0] &&
-          html`<button type="button" class="danger" disabled=${isBusy} onClick=${() => start(async () => outcome.conflicts)}>
-            Replace ${some(outcome.conflicts.length, "object")}
-          </button>`
-        }
+        ${result ? choices(result) : html`<button type="button" onClick=${stopOr(onClose)}>${isBusy ? "Stop" : "Cancel"}</button>`}
+        ${!result && !resumed && html`<button class="primary" disabled=${isBusy}>${action}</button>`}
       </footer>
     </form>
   <//>`;
+}
+
+/** The transfers from a bucket that were interrupted. @param {{ bucket: string, onContinue: (props: object) => void }} props */
+export function UnfinishedTransfers({ bucket, onContinue }) {
+  const [, redraw] = useState({});
+  return remembered(bucket).map(({ transfer, remaining }) => {
+    const { action, toBucket, entries } = transfer;
+    const dismiss = () => {
+      forget(transfer);
+      redraw({});
+    };
+    return html`<div class="notice warning" role="group" aria-label="Unfinished work">
+      This ${action.toLowerCase()} is unfinished, with up to ${some(remaining, "object")} not yet ${PAST_TENSE[action]}:
+      <${Names} names=${entries.map(({ key, to }) => `${bucket}/${key} → ${toBucket}/${to}`)} />
+      <p class="row">
+        <button type="button" onClick=${() => onContinue({ action, entries, resumed: transfer })}>Continue</button>
+        <button type="button" class="quiet" onClick=${dismiss}>Dismiss</button>
+      </p>
+    </div>`;
+  });
 }
 
 /** @param {{ writable: string[], toBucket: string, setToBucket: (name: string) => void, folder: string,
@@ -126,17 +188,19 @@ function Destination({ writable, toBucket, setToBucket, folder, setFolder }) {
   `;
 }
 
-/** @param {{ outcome: Outcome, verb: string }} props */
-const Result = ({ outcome: { done, conflicts, failures }, verb }) => html`
-  <p>${some(done, "object")} ${verb}.</p>
-  ${
-    conflicts.length > 0 &&
-    html`<p class="notice warning" role="alert">The destination already has ${some(conflicts.length, "object")} with the same key:</p>
-      <${Names} names=${conflicts.map(({ to }) => to)} />`
-  }
-  ${
-    failures.length > 0 &&
-    html`<p class="problem" role="alert">${some(failures.length, "object")} could not be ${verb}:</p>
-      <${Names} names=${failures.map(({ key, message }) => `${key}: ${message}`)} />`
-  }
-`;
+/** @param {{ transfer: Transfer, outcome: Outcome, versioning?: string }} props `versioning` is that of the destination. */
+function Result({ transfer: { action, toBucket }, outcome, versioning }) {
+  const { done, conflicts } = outcome;
+  const verb = PAST_TENSE[action];
+  return html`
+    <p>${count(done)} of ${some(done + remainingOf(outcome), "object")} ${verb}.</p>
+    <${Remaining} remainder=${outcome} verb=${verb} nameOf=${(/** @type {Step} */ { from }) => from} />
+    ${
+      conflicts.length > 0 &&
+      html`<p class="notice warning" role="alert">The destination already has ${some(conflicts.length, "object")} with the same key:</p>
+        <${Names} names=${conflicts.map(({ to, isSameContent }) => `${toBucket}/${to}${isSameContent ? " (same content)" : ""}`)} />
+        <p>Replacing an object also replaces its encryption, tags, metadata, annotations and ACL.</p>
+        <${Recovery} status=${versioning} />`
+    }
+  `;
+}

@@ -1,16 +1,19 @@
 // Files on their way, in a corner of every page.
 
+import { Recovery } from "../confirm.js";
 import { bytes, some } from "../text.js";
-import { html, Name } from "../ui.js";
-import { all, cancel, isFinished, replace, resume, skip, tidy, watch } from "../uploads.js";
+import { ConfirmButton, html, ignoreRepeatedClick, Name, useLoad } from "../ui.js";
+import { all, cancel, isFinished, reconsider, replace, resume, skip, tidy, watch } from "../uploads.js";
 import { useEffect, useState } from "../vendor/hooks.mjs";
+import { visibleVersioning } from "../versions.js";
 
 /** @typedef {import("../uploads.js").Upload} Upload */
 
 const ROWS_MAX = 50;
+const FULL_PANEL_ROWS = 20;
 const GONE_AFTER_MS = 10_000;
 /** Who needs somebody comes first. */
-const ORDER = ["exists", "stopped", "running", "checking", "waiting", "done", "skipped", "unchanged"];
+const ORDER = ["stopped", "running", "checking", "waiting", "done", "skipped", "unchanged"];
 
 export function useUploads() {
   const [, setSeen] = useState({});
@@ -38,8 +41,13 @@ export function Uploads() {
     sum((upload) => (isFinished(upload) ? upload.file.size : upload.sent)),
     sum((upload) => upload.file.size),
   ];
-  const shown = [...uploads].sort((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state)).slice(0, ROWS_MAX);
-  return html`<section class="uploads card" aria-label="Uploads">
+  const others = uploads.filter(({ state }) => state !== "exists");
+  const shown = others.toSorted((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state)).slice(0, ROWS_MAX);
+  const conflicts = [...Map.groupBy(exists, ({ bucket }) => bucket)];
+  // Until the panel is full, it grows upwards, so a change in any row can move a button under the pointer.
+  const rows = shown.length < FULL_PANEL_ROWS ? shown.map(({ state }) => state) : [];
+  const layout = [exists.length, ...rows].join();
+  return html`<section class="uploads card" aria-label="Uploads" onClickCapture=${ignoreRepeatedClick}>
     <header>
       <h2 role="status">
         ${isOver ? `${some(done.length, "file")} uploaded` : `${done.length} of ${some(toUpload, "file")} uploaded`}
@@ -52,53 +60,87 @@ export function Uploads() {
       }
     </header>
     ${isOver || html`<progress aria-label="All uploads" max=${size || 1} value=${sent}></progress>`}
+    ${conflicts.map(([bucket, uploads]) => html`<${Conflicts} key=${bucket} ...${{ bucket, uploads, layout }} />`)}
     ${checking.length > 0 && html`<p class="hint">Comparing ${some(checking.length, "file")} with the bucket…</p>`}
-    ${
-      exists.length > 1 &&
-      html`<p class="row">
-        <span class="push">${some(exists.length, "file")} already exist.</span>
-        <span class="row">
-          <button type="button" onClick=${() => exists.forEach(replace)}>Replace all</button>
-          <button type="button" onClick=${() => exists.forEach(skip)}>Skip all</button>
-        </span>
-      </p>`
-    }
     ${
       unchanged.length > 0 &&
       html`<p class="row">
         <span class="push">${some(unchanged.length, "unchanged file")} skipped.</span>
-        <button type="button" class="quiet" onClick=${() => unchanged.forEach(replace)}>Upload anyway</button>
+        <button type="button" class="quiet" onClick=${() => unchanged.forEach(reconsider)}>Upload anyway</button>
       </p>`
     }
     ${skipped.length > 0 && html`<p class="warning">${some(skipped.length, "file")} skipped at your request.</p>`}
     ${isOver || html`<ul>${shown.map((upload) => html`<${Line} key=${`${upload.bucket}/${upload.key}`} upload=${upload} />`)}</ul>`}
-    ${!isOver && uploads.length > ROWS_MAX && html`<p class="hint">and ${some(uploads.length - ROWS_MAX, "other")}</p>`}
+    ${!isOver && others.length > ROWS_MAX && html`<p class="hint">and ${some(others.length - ROWS_MAX, "other")}</p>`}
   </section>`;
+}
+
+/** The files that would replace objects in one bucket. Its buttons are disabled for a moment when `layout` changes.
+ * @param {{ bucket: string, uploads: Upload[], layout: string }} props
+ */
+function Conflicts({ bucket, uploads, layout }) {
+  // A failure only makes the warning stricter.
+  const load = async () => ({ status: (await visibleVersioning(bucket).catch(() => null))?.status });
+  const { value: versioning } = useLoad(load, [bucket]);
+  const button = (/** @type {string} */ label, /** @type {Upload[]} */ chosen) =>
+    html`<${ConfirmButton} about=${layout + Boolean(versioning)} disabled=${!versioning} onClick=${() => chosen.forEach(replace)}>${label}<//>`;
+  return html`
+    ${versioning && html`<${Recovery} status=${versioning.status} />`}
+    <p class="hint">
+      A new object has the bucket's default encryption, and none of the old one's tags, metadata, annotations or ACL.
+    </p>
+    ${
+      uploads.length > 1 &&
+      html`<p class="row">
+        <span class="push">${some(uploads.length, "file")} already exist.</span>
+        <span class="row">
+          ${button("Replace all", uploads)}
+          <button type="button" onClick=${() => uploads.forEach(skip)}>Skip all</button>
+        </span>
+      </p>`
+    }
+    <ul>
+      ${uploads.slice(0, ROWS_MAX).map(
+        (upload) => html`<li key=${upload.key}>
+          <span class="what"><${Name} text=${`${bucket}/${upload.key}`} /></span>
+          ${button("Replace", [upload])}
+          <button type="button" aria-label=${`Skip ${upload.key}`} onClick=${() => skip(upload)}>Skip</button>
+          <span class="note">${upload.error} ${upload.existing && html`<${Losses} headers=${upload.existing} />`}</span>
+        </li>`,
+      )}
+    </ul>
+    ${uploads.length > ROWS_MAX && html`<p class="hint">and ${some(uploads.length - ROWS_MAX, "other")}</p>`}
+  `;
+}
+
+/** The properties of an object that an upload does not repeat. @param {{ headers: Headers }} props */
+function Losses({ headers }) {
+  const tags = Number(headers.get("x-amz-tagging-count"));
+  const losses = [
+    headers.has("x-amz-server-side-encryption") && "encryption setting",
+    tags > 0 && some(tags, "tag"),
+    [...headers.keys()].some((name) => name.startsWith("x-amz-meta-")) && "metadata",
+  ].filter((loss) => loss !== false);
+  return (
+    losses.length > 0 && html`<strong>Replacing it drops its ${new Intl.ListFormat("en-GB").format(losses)}.</strong>`
+  );
 }
 
 /** @param {{ upload: Upload }} props */
 function Line({ upload }) {
-  const { state, key, file, sent, error } = upload;
-  const name = key.slice(key.lastIndexOf("/") + 1);
+  const { state, key: name, file, sent, error } = upload;
   return html`<li>
     <span class="what"><${Name} text=${name} /></span>
     ${state === "running" && html`<span class="number">${bytes(sent)} of ${bytes(file.size)}</span>`}
     ${state === "done" && html`<span class="good">✓</span>`}
     ${state === "unchanged" && html`<span class="hint">unchanged</span>`}
     ${state === "skipped" && html`<span class="hint">skipped</span>`}
-    ${
-      state === "exists" &&
-      html`<button type="button" onClick=${() => replace(upload)}>Replace</button>
-        <button type="button" aria-label=${`Skip ${name}`} onClick=${() => skip(upload)}>Skip</button>`
-    }
     ${state === "stopped" && html`<button type="button" onClick=${() => resume(upload)}>Resume</button>`}
     ${
       !isFinished(upload) &&
-      state !== "exists" &&
       html`<button type="button" class="quiet" aria-label=${`Cancel ${name}`} onClick=${() => cancel(upload)}>✕</button>`
     }
     ${state === "running" && html`<progress aria-label=${name} max=${file.size || 1} value=${sent}></progress>`}
-    ${state === "exists" && html`<span class="note">${error}</span>`}
     ${state === "stopped" && html`<span class="note problem">${error}</span>`}
   </li>`;
 }
