@@ -90,7 +90,7 @@ async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSend
                 let authorization = request.headers()[AUTHORIZATION].to_str().unwrap().to_owned();
                 let body = request.into_body().collect().await.unwrap().to_bytes();
                 let is_rejected = rejections
-                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
                         remaining.checked_sub(1)
                     })
                     .is_ok();
