@@ -8,7 +8,7 @@ import { admin } from "./session.js";
  * @typedef {{ documents: Record<Kind, string | null>, lifecycle_paused: boolean, encryption: string | null,
  *   blocks_customer_keys: boolean, notification: string | null, ownership: string | null,
  *   acl: { grantee: string, permission: string }[], public_access_block: string[], tags: Record<string, string> }} Configuration
- * @typedef {{ text: string, readAgain: () => Promise<string>, save: (text: string) => Promise<void> }} Document `text` is empty
+ * @typedef {{ text: string, read: () => Promise<string>, save: (text: string) => Promise<void> }} Document `text` is empty
  *   if the bucket has no such document, and saving an empty text removes it.
  */
 
@@ -36,6 +36,6 @@ function saveDocument({ name, owns }, kind, text) {
  */
 export const documentOf = (bucket, configuration, kind, onSaved) => ({
   text: configuration.documents[kind] ?? "",
-  readAgain: async () => (await loadConfiguration(bucket.name)).documents[kind] ?? "",
+  read: async () => (await loadConfiguration(bucket.name)).documents[kind] ?? "",
   save: (text) => saveDocument(bucket, kind, text).then(onSaved),
 });

@@ -12,6 +12,7 @@ import { Notifications } from "./pages/notifications.js";
 import { Overview } from "./pages/overview.js";
 import { Renewal } from "./pages/renewal.js";
 import { Replacement } from "./pages/replacement.js";
+import { confirmDiscard, showsSecret } from "./pages/secret.js";
 import { SignIn } from "./pages/signin.js";
 import { Uploads } from "./pages/uploads.js";
 import { admin, isSignedIn, signOut, who } from "./session.js";
@@ -50,7 +51,12 @@ function place() {
 function usePlace() {
   const [at, setAt] = useState(place);
   useEffect(() => {
-    const moved = () => setAt(place());
+    let shownUrl = location.href;
+    const moved = async () => {
+      if (showsSecret() && !(await confirmDiscard())) return history.pushState(null, "", shownUrl);
+      shownUrl = location.href;
+      setAt(place());
+    };
     addEventListener("hashchange", moved);
     return () => removeEventListener("hashchange", moved);
   }, []);

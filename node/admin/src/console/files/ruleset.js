@@ -2,7 +2,8 @@
 // everything that the console does not understand.
 
 import { VARYING_MINIMUM_SIZE } from "./configuration.js";
-import { parse } from "./s3.js";
+import { checkUnchanged } from "./form.js";
+import { inXml, parse } from "./s3.js";
 
 /** @typedef {{ root: string, rule: string }} RuleSet */
 
@@ -14,8 +15,35 @@ export const CORS = { root: "CORSConfiguration", rule: "CORSRule" };
 /** A parser would turn a literal carriage return into a line feed. @param {Element} element */
 export const serialize = (element) => new XMLSerializer().serializeToString(element).replaceAll("\r", "&#13;");
 
+/** An element with a text, or nothing if the text is empty. @param {string} name @param {string} text */
+export const textElement = (name, text) => text && `<${name}>${inXml(text)}</${name}>`;
+
+/** The XML of an element in which some children are replaced. All others stay as they are.
+ * @param {string} name @param {Element | null | undefined} old
+ * @param {Record<string, string>} replacements The new XML by the name of the children; empty to remove them.
+ */
+export function withChildren(name, old, replacements) {
+  const kept = [...(old?.children ?? [])].filter(({ localName }) => !(localName in replacements));
+  return `<${name}>${[...kept.map(serialize), ...Object.values(replacements)].join("")}</${name}>`;
+}
+
 /** @param {string} text @param {RuleSet} set */
 export const rulesIn = (text, set) => [...parse(text).querySelectorAll(set.rule)];
+
+/** The props of a form for one rule, which is identified by its content.
+ * @param {import("./configuration.js").Document} stored @param {RuleSet} set @param {Element} [rule] None for a new rule.
+ */
+export function ruleForm(stored, set, rule) {
+  const xml = rule ? serialize(rule) : null;
+  const read = async () =>
+    xml &&
+    (rulesIn(await stored.read(), set)
+      .map(serialize)
+      .includes(xml)
+      ? xml
+      : null);
+  return { stored: xml, read, noun: "rule", save: (/** @type {string} */ next) => saveRule(stored, set, rule, next) };
+}
 
 /** Adds, replaces or removes one rule. The configuration is read again, because other rules may have changed.
  * @param {import("./configuration.js").Document} stored @param {RuleSet} set
@@ -23,10 +51,10 @@ export const rulesIn = (text, set) => [...parse(text).querySelectorAll(set.rule)
  * @param {string} xml The new rule, or an empty text to remove the old one.
  */
 export async function saveRule(stored, set, old, xml) {
-  const current = await stored.readAgain();
+  const current = await stored.read();
   const texts = rulesIn(current, set).map(serialize);
   const index = old ? texts.indexOf(serialize(old)) : texts.length;
-  if (index < 0) throw new Error("Another client has changed this rule. Reload the page to see the current rules.");
+  if (old) checkUnchanged(serialize(old), texts[index], "rule");
   const content = texts.toSpliced(index, 1, xml).join("");
   const suffix = current.endsWith(VARYING_MINIMUM_SIZE) ? VARYING_MINIMUM_SIZE : "";
   return stored.save(content && `<${set.root}>${content}</${set.root}>${suffix}`);

@@ -24,6 +24,13 @@ let rejected = null;
 /** The requests that wait for a new session. @type {(() => void)[]} */
 const waiting = [];
 
+/** A tab that was opened from another one has a copy of its credentials, so a sign-out is announced to all tabs. */
+const signOuts = new BroadcastChannel("trellis-sign-out");
+signOuts.onmessage = ({ data }) => credentials && data === userOf(credentials) && forget();
+
+/** Identifies a user across the renewals of a session. @param {Credentials} credentials */
+const userOf = ({ key, session }) => (session ? `${session.provider.name}:${session.subject}` : key);
+
 /** Something that was refused, in the words of the server. */
 export class Refused extends Error {
   /** @param {number} status @param {string} code @param {string} message */
@@ -80,7 +87,13 @@ export function keep(next) {
   for (const resume of waiting.splice(0)) resume();
 }
 
+/** Signs out every tab of this user. */
 export function signOut() {
+  if (credentials) signOuts.postMessage(userOf(credentials));
+  forget();
+}
+
+function forget() {
   const hadSession = Boolean(credentials?.session);
   credentials = null;
   sessionStorage.clear();
@@ -119,15 +132,18 @@ async function isSessionRejected(signer, error) {
   return adminAs(signer, "GET", "/v1/me").then(() => false, isRejection);
 }
 
-/** Asks the admin API. @param {string} method @param {string} path @param {unknown} [json] @returns {Promise<any>} */
-export const admin = (method, path, json) => withCredentials((signer) => adminAs(signer, method, path, json));
+/** Asks the admin API.
+ * @param {string} method @param {string} path @param {unknown} [json] @param {number} [readTimeoutMs] @returns {Promise<any>}
+ */
+export const admin = (method, path, json, readTimeoutMs) =>
+  withCredentials((signer) => adminAs(signer, method, path, json, readTimeoutMs));
 
 /** @param {Credentials} signer @param {string} method @param {string} path @param {unknown} [json] */
-async function adminAs(signer, method, path, json) {
+async function adminAs(signer, method, path, json, readTimeoutMs = READ_TIMEOUT_MS) {
   const body = json === undefined ? "" : JSON.stringify(json);
   const headers = authorize(signer, { method, path, body });
   if (body) headers["content-type"] = "application/json";
-  const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : undefined;
+  const signal = method === "GET" ? AbortSignal.timeout(readTimeoutMs) : undefined;
   return jsonOf(await reach(path, { method, headers, signal, body: body || undefined }));
 }
 

@@ -125,10 +125,6 @@ export function useUnmountSignal() {
   return controller.signal;
 }
 
-/** The button of a form that stays where it is. @param {{ isBusy: boolean, isDone: boolean, label?: string }} props */
-export const SaveButton = ({ isBusy, isDone, label = "Save" }) =>
-  html`<button disabled=${isBusy}>${label}</button> <span class="good" role="status">${isDone && "✓ Saved"}</span>`;
-
 /** What went wrong, in the words of the server. @param {{ error: Error | null | undefined }} props */
 export const Problem = ({ error }) => error && html`<p class="problem" role="alert">${error.message}</p>`;
 

@@ -1,12 +1,13 @@
 // The throughput of the links between nodes, the repairs that use them, and the limits on background traffic.
 
+import { Form } from "../form.js";
 import { called, POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
 import { bitRate, bytes, duration } from "../text.js";
-import { FormDialog, html, Name, useDialog, useLoad } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { html, Name, useDialog, useLoad } from "../ui.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("../health.js").Status} Status
  * @typedef {{ from: string, to: string, bytes_per_s: number | null }} Period
  * @typedef {{ bytes_per_s: number | null, schedule: Period[], utc_offset: string | null }} Limit
@@ -111,7 +112,7 @@ function Limits({ limits, zones, open }) {
           <th scope="row">${zone === null ? "Default" : html`<${Name} text=${zone} />`}</th>
           <td data-label="Limit" class=${limit ? "" : "hint"}>${limit ? describe(limit) : unset}</td>
           <td class="actions">
-            <button type="button" class="quiet" onClick=${() => open({ limit: { zone, limit } })}>Set limit…</button>
+            <button type="button" class="quiet" onClick=${() => open({ limit: { zone } })}>Set limit…</button>
           </td>
         </tr>`;
       })}
@@ -125,49 +126,89 @@ function localOffset() {
   return (minutes < 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
 }
 
-/** @param {{ label: string, name: string, value?: number | null }} props */
-const RateField = ({ label, name, value }) => html`<label>
-  ${label}
-  <input name=${name} type="number" min="0.08" step="any" placeholder="unlimited" defaultValue=${value ? value / MBIT : ""} />
-</label>`;
+/** @param {{ label: string }} props And the attributes of the field. */
+const RateField = ({ label, ...input }) =>
+  html`<label>${label} <input ...${input} type="number" min="0.08" step="any" placeholder="unlimited" /></label>`;
 
-/** @param {{ zone: string | null, limit?: Limit | null, reload: () => Promise<void>, onClose: () => void }} props */
-function LimitDialog({ zone, limit, reload, onClose }) {
-  const [periods, setPeriods] = useState(limit?.schedule ?? []);
-  const save = async (/** @type {FormData} */ form) => {
-    const read = (/** @type {string} */ name) => (form.get(name) ? Math.round(Number(form.get(name)) * MBIT) : null);
-    const schedule = periods.map((_, index) => ({
-      from: form.get(`from-${index}`),
-      to: form.get(`to-${index}`),
-      bytes_per_s: read(`rate-${index}`),
-    }));
-    const changed = { bytes_per_s: read("rate"), schedule, utc_offset: form.get("offset") };
-    await admin("POST", "/v1/bandwidth", { zone, limit: form.has("remove") ? null : changed });
-    await reload();
-  };
-  const add = () => setPeriods([...periods, { from: "07:00", to: "23:00", bytes_per_s: null }]);
-  const title = zone === null ? "Default limit" : `Limit of ${zone}`;
-  return html`<${FormDialog} title=${title} button="Save" save=${save} onClose=${onClose}>
+/** @param {number | null | undefined} bytesPerSecond */
+const mbits = (bytesPerSecond) => (bytesPerSecond ? `${bytesPerSecond / MBIT}` : "");
+
+/** @param {Period} period @param {number} index */
+const periodFields = ({ from, to, bytes_per_s: limit }, index) => ({
+  [`from-${index}`]: from,
+  [`to-${index}`]: to,
+  [`rate-${index}`]: mbits(limit),
+});
+
+/** @param {{ limit: Limit | null }} stored */
+const fieldsOf = ({ limit }) => ({
+  rate: mbits(limit?.bytes_per_s),
+  periods: limit?.schedule.length ?? 0,
+  ...Object.assign({}, ...(limit?.schedule ?? []).map(periodFields)),
+  offset: limit?.utc_offset ?? localOffset(),
+  remove: false,
+  unlimited: false,
+});
+
+/** @param {Draft} draft @returns {Limit | null} */
+function buildLimit({ stored, values }) {
+  const read = (/** @type {string} */ name) => (values[name] ? Math.round(Number(values[name]) * MBIT) : null);
+  const schedule = Array.from({ length: values.periods }, (_, index) => ({
+    from: values[`from-${index}`],
+    to: values[`to-${index}`],
+    bytes_per_s: read(`rate-${index}`),
+  }));
+  const isEmpty = !stored.limit && !values.unlimited && !values.rate && schedule.length === 0;
+  if (values.remove || isEmpty) return null;
+  return { bytes_per_s: read("rate"), schedule, utc_offset: schedule.length ? values.offset : null };
+}
+
+/** @param {Draft} draft */
+function Fields({ stored, values, field, checkbox, set }) {
+  const { periods } = values;
+  const add = () =>
+    set({ periods: periods + 1, ...periodFields({ from: "07:00", to: "23:00", bytes_per_s: null }, periods) });
+  return html`
     <p class="hint">
       Limits the data that a zone sends to other zones for repairs, migrations and shard moves. Client requests are never limited.
     </p>
-    <${RateField} label=${periods.length ? "Limit at other times (Mbit/s)" : "Limit (Mbit/s)"} name="rate" value=${limit?.bytes_per_s} />
-    ${periods.map(
-      ({ from, to, bytes_per_s: value }, index) => html`<div class="period" key=${index}>
-        <label>From <input name="from-${index}" required pattern="\\d\\d:\\d\\d" placeholder="HH:MM" defaultValue=${from} /></label>
-        <label>To <input name="to-${index}" required pattern="\\d\\d:\\d\\d" placeholder="HH:MM" defaultValue=${to} /></label>
-        <${RateField} label="Mbit/s" name="rate-${index}" value=${value} />
+    <${RateField} label=${periods ? "Limit at other times (Mbit/s)" : "Limit (Mbit/s)"} ...${field("rate")} />
+    ${Array.from(
+      { length: periods },
+      (_, index) => html`<div class="period" key=${index}>
+        <label>From <input ...${field(`from-${index}`)} required pattern="\\d\\d:\\d\\d" placeholder="HH:MM" /></label>
+        <label>To <input ...${field(`to-${index}`)} required pattern="\\d\\d:\\d\\d" placeholder="HH:MM" /></label>
+        <${RateField} label="Mbit/s" ...${field(`rate-${index}`)} />
       </div>`,
     )}
     ${
-      periods.length > 0 &&
-      html`<label>Offset from UTC <input name="offset" required defaultValue=${limit?.utc_offset ?? localOffset()} /></label>
+      periods > 0 &&
+      html`<label>Offset from UTC <input ...${field("offset")} required /></label>
         <p class="hint">The offset does not follow daylight saving time.</p>`
     }
     <p>
       <button type="button" onClick=${add}>Add daily period</button>${" "}
-      ${periods.length > 0 && html`<button type="button" class="quiet" onClick=${() => setPeriods(periods.slice(0, -1))}>Remove last period</button>`}
+      ${periods > 0 && html`<button type="button" class="quiet" onClick=${() => set({ periods: periods - 1 })}>Remove last period</button>`}
     </p>
-    ${limit && html`<label><input type="checkbox" name="remove" /> Remove this limit</label>`}
-  <//>`;
+    ${stored.limit && html`<label><input ...${checkbox("remove")} /> Remove this limit</label>`}
+    ${!stored.limit && !values.rate && !periods && html`<label><input ...${checkbox("unlimited")} /> Unlimited, even if a limit would apply otherwise</label>`}
+  `;
+}
+
+/** @param {{ zone: string | null, reload: () => Promise<void>, onClose: () => void }} props */
+function LimitDialog({ zone, reload, onClose }) {
+  const read = async () => {
+    /** @type {Report} */
+    const { limits } = await admin("GET", "/v1/bandwidth");
+    return { limit: zone === null ? limits.default : (new Map(Object.entries(limits.zones)).get(zone) ?? null) };
+  };
+  return html`<${Form}
+    title=${zone === null ? "Default limit" : `Limit of ${zone}`}
+    noun="limit"
+    read=${read}
+    fields=${fieldsOf}
+    build=${buildLimit}
+    save=${(/** @type {Limit | null} */ limit) => admin("POST", "/v1/bandwidth", { zone, limit }).then(reload)}
+    onClose=${onClose}
+  >${Fields}<//>`;
 }

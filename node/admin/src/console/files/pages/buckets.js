@@ -2,6 +2,7 @@
 
 import { ADDRESSED_HEADER } from "../addressing.js";
 import { otherCounts } from "../counts.js";
+import { partOf } from "../form.js";
 import { call } from "../s3.js";
 import { admin } from "../session.js";
 import { bytes, count, date } from "../text.js";
@@ -17,26 +18,30 @@ import { LockWarning } from "./versioning.js";
  * @typedef {{ hasVersioning: boolean, hasLock: boolean, addressing: "true" | "allow-delete" | null }} Options
  * @typedef {{ objects: number, bytes: number }} Usage
  * @typedef {{ bucket: string, usage: Usage | null, quota: Record<keyof Usage, number | null> }} Storage
- * @typedef {"permission" | "policy" | "acl" | "website"} Exposure
- * @typedef {{ key: string, name: string, writes: boolean }} Right
- * @typedef {{ name: string, owner: string, owner_name: string, created_ms: number, is_public: boolean, aliases: string[], rights: Right[],
- *   usage?: Usage, counts: import("../counts.js").Counts | null, quota?: any, public_through?: Exposure[], blocks_public_access: boolean,
+ * @typedef {{ key: string, name: string, writes: boolean, deleted?: boolean }} Right
+ * @typedef {{ name: string, owner: string, owner_name: string, created_ms: number, aliases: string[], rights: Right[],
+ *   usage?: Usage, counts: import("../counts.js").Counts | null, quota?: any, public_through: string[], blocks_public_access: boolean,
  *   redundancy?: "copies" | "coded",
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
  * @typedef {BucketSummary & { id: string, website_url: string | null, policy_warnings: string[],
  *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], erasure_code?: string | null,
- *   is_sharded?: boolean,
+ *   is_sharded?: boolean, policy_keys: { key: string }[],
  *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
  */
 
-/** The settings that make a bucket public. @param {BucketSummary} bucket @returns {Exposure[]} */
-export const exposures = (bucket) => bucket.public_through ?? (bucket.is_public ? ["permission"] : []);
+/** The permissions of the keys that still exist. @param {BucketSummary} bucket */
+export const liveRights = ({ rights }) => rights.filter(({ deleted }) => !deleted);
 
 /** One bucket.
  * @param {string} name
  * @returns {Promise<BucketDetails>}
  */
 export const loadBucket = (name) => admin("GET", `/v1/buckets/${name}`);
+
+/** The props of a form for one setting of a bucket.
+ * @template T @param {BucketDetails} bucket @param {(bucket: BucketDetails) => T} select
+ */
+export const settingOf = (bucket, select) => partOf(bucket, () => loadBucket(bucket.name), select);
 
 /** @param {PageProps} props */
 export function AllBuckets({ me, refreshMe, status }) {
@@ -138,7 +143,7 @@ function Buckets({ buckets, me }) {
         (bucket) => html`<tr key=${bucket.name}>
           <th scope="row">
             <a href="#/buckets/${bucket.name}"><${Name} text=${bucket.name} /></a>
-            ${exposures(bucket).length > 0 && html` <span class="tag warning">public</span>`}
+            ${bucket.public_through.length > 0 && html` <span class="tag warning">public</span>`}
             ${bucket.content_addressing && html` <span class="tag">content-addressed</span>`}
           </th>
           ${
@@ -147,7 +152,7 @@ function Buckets({ buckets, me }) {
               <td class="number" data-label="Size">${bucket.usage ? bytes(bucket.usage.bytes) : ""}</td>`
           }
           <td data-label="Owner">${bucket.owner === me.id ? "you" : html`<${Name} text=${bucket.owner_name || bucket.owner} />`}</td>
-          <td data-label="Shared with">${!bucket.rights.length && "–"}${bucket.rights.map((right, index) => [index > 0 && ", ", html`<${Name} text=${right.name || right.key} />`])}</td>
+          <td data-label="Shared with">${!liveRights(bucket).length && "–"}${liveRights(bucket).map((right, index) => [index > 0 && ", ", html`<${Name} text=${right.name || right.key} />`])}</td>
           <td data-label="Created">${date(bucket.created_ms)}</td>
         </tr>`,
       )}

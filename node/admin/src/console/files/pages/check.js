@@ -5,6 +5,9 @@ import { sentence } from "../text.js";
 import { html, Name, Problem, useAction } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { pathOf, textOf } from "./entities.js";
+import { describeConditions } from "./exposure.js";
+
+/** @typedef {{ allowed: boolean, reason: string, depends_on?: string[] }} Decision */
 
 const ACTIONS = [
   "s3:GetObject",
@@ -31,7 +34,7 @@ function parseContext(text) {
 
 /** @param {import("./identity.js").TabProps} props */
 export function AccessCheck({ directory: { keys }, query }) {
-  const [decision, setDecision] = useState(/** @type {{ allowed: boolean, reason: string } | null} */ (null));
+  const [decision, setDecision] = useState(/** @type {Decision | null} */ (null));
   const { isBusy, error, act } = useAction();
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
@@ -57,13 +60,20 @@ export function AccessCheck({ directory: { keys }, query }) {
     </label>
     <button disabled=${isBusy}>Check</button>
     <${Problem} error=${error} />
-    <div role="status">
-      ${
-        decision &&
-        html`<p class=${decision.allowed ? "notice" : "problem"}>
-          <strong>${decision.allowed ? "✓ Allowed." : "✕ Denied."}</strong> <${Name} text=${sentence(decision.reason)} />
-        </p>`
-      }
-    </div>
+    <div role="status">${decision && html`<${Verdict} ...${decision} />`}</div>
   </form>`;
+}
+
+/** @param {Decision} decision */
+function Verdict({ allowed, reason, depends_on: keys }) {
+  const rule = html`<${Name} text=${sentence(reason)} />`;
+  if (!keys) {
+    return html`<p class=${allowed ? "notice" : "problem"}><strong>${allowed ? "✓ Allowed." : "✕ Denied."}</strong> ${rule}</p>`;
+  }
+  const assumed = keys.map((key) => (key === "aws:SecureTransport" ? "over TLS" : `without ${key}`)).join(" and ");
+  return html`<p class="notice warning">
+      <strong>The result can depend on ${describeConditions(keys)}.</strong> To decide it, enter ${keys.join(" and ")} under
+      “Condition keys”.
+    </p>
+    <p class="hint">For a request ${assumed}: ${rule}</p>`;
 }

@@ -1,8 +1,9 @@
 // Nodes and their disks, and who stores what: the layout that is applied beside the one that is staged.
 
+import { Form } from "../form.js";
 import { called, DISK, isDiskFine, isUp, linkState, offers, POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
-import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js";
+import { bytes, duration, parseSize, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
 import { Bandwidth } from "./bandwidth.js";
 import { CodeDialog, CodingFacts, CodingNotes } from "./coding.js";
@@ -12,6 +13,7 @@ import { Staged } from "./staged.js";
 import { NodeName } from "./zones.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("../health.js").Node} Node
  * @typedef {import("../health.js").Status} Status
  * @typedef {{ text: string, hint: string }} JoinCommand
@@ -61,7 +63,7 @@ export function Cluster({ status }) {
     ${dialog.role && html`<${RoleDialog} node=${dialog.role} layout=${layout} stage=${stage} onClose=${close} />`}
     ${dialog.remove && html`<${RemoveDialog} node=${dialog.remove} stage=${stage} onClose=${close} />`}
     ${dialog.forget && html`<${ForgetDialog} node=${dialog.forget} reload=${reload} onClose=${close} />`}
-    ${dialog.code && html`<${CodeDialog} layout=${layout} stage=${stage} onClose=${close} />`}
+    ${dialog.code && html`<${CodeDialog} stage=${stage} onClose=${close} />`}
     ${dialog.copies && html`<${CopiesDialog} layout=${layout} stage=${stage} onClose=${close} />`}
   `;
 }
@@ -245,23 +247,23 @@ const InviteDialog = ({ layout, open, onClose }) => {
   };
   return html`<${FormDialog} title="Add node" button="Continue" save=${save} onClose=${onClose}>
     ${layout.roles.filter((role) => !role.is_connected).map(({ id }) => html`<${Blocking} key=${id} id=${id} layout=${layout} />`)}
-    <${Zone} layout=${layout} pattern="[A-Za-z0-9._\\-]+" />
-    <${Witness} layout=${layout} />
+    <${Zone} layout=${layout} name="zone" pattern="[A-Za-z0-9._\\-]+" />
+    <${Witness} layout=${layout} name="witness" />
   <//>`;
 };
 
 /** A layout has at most one witness, and then no erasure code. @param {{ layout: Layout, isWitness?: boolean }} props */
-const Witness = ({ layout: { coding }, isWitness }) =>
+const Witness = ({ layout: { coding }, isWitness, ...input }) =>
   (isWitness || !(coding.witness || coding.erasure_code)) &&
   html`<label>
-    <input type="checkbox" name="witness" defaultChecked=${isWitness} /> Witness: votes beside two storage sites, and holds large objects only while one is offline
+    <input type="checkbox" ...${input} /> Witness: votes beside two storage sites, and holds large objects only while one is offline
   </label>`;
 
-/** Machines of one zone fail together. @param {{ layout: Layout, value?: string, pattern?: string }} props */
-const Zone = ({ layout, value = "", pattern }) => html`
+/** Machines of one zone fail together. @param {{ layout: Layout }} props */
+const Zone = ({ layout, ...input }) => html`
   <label>
     Zone
-    <input name="zone" required autofocus defaultValue=${value} pattern=${pattern} list="zones" placeholder="home" spellcheck="false" />
+    <input ...${input} required autofocus list="zones" placeholder="home" spellcheck="false" />
   </label>
   <datalist id="zones">
     ${[...new Set(layout.roles.map(({ zone }) => zone))].map((zone) => html`<option value=${zone}></option>`)}
@@ -280,38 +282,53 @@ const CommandDialog = ({ command, onClose }) =>
     <footer><button type="button" class="primary" onClick=${onClose}>Done</button></footer>
   <//>`;
 
+/** The role of a node, including a staged change. @param {Layout} layout @param {Node} node */
+function assignmentOf({ nodes, staged, coding }, node) {
+  const { zone, role, capacity_bytes: capacity } = nodes.find(({ id }) => id === node.id) ?? node;
+  const change = staged.nodes.find(({ id }) => id === node.id);
+  const isWitness = staged.shares.witnesses[node.id] ?? coding.witness === node.id;
+  if (change?.change !== "assign") return { zone, isGateway: role === "gateway", capacity, isWitness };
+  const stagedCapacity = change.role.kind === "gateway" ? 0 : change.role.capacity_bytes;
+  return { zone: change.zone, isGateway: change.role.kind === "gateway", capacity: stagedCapacity, isWitness };
+}
+
 /** @param {{ node: Node, layout: Layout, stage: Stage, onClose: () => void }} props */
 function RoleDialog({ node, layout, stage, onClose }) {
-  const offered = node.capacity_bytes ? bytes(node.capacity_bytes) : "";
-  const wasWitness = layout.staged.shares.witnesses[node.id] ?? layout.coding.witness === node.id;
-  const assign = async (/** @type {FormData} */ form) => {
-    const written = String(form.get("capacity"));
-    const capacity = parseBytes(written);
-    const change = { change: "assign", node: node.id, zone: String(form.get("zone")).trim() };
-    if (form.has("gateway")) return stage({ ...change, role: { kind: "gateway" } });
-    // A size is shown rounded. What was not changed is not sent.
-    if (node.role === "storage" && written === offered && offered) return stage(change);
-    if (!capacity && !form.has("witness")) throw new Error("Enter the capacity as a size, such as 2 TiB.");
-    return stage({ ...change, role: { kind: "storage", capacity_bytes: capacity ?? 0 } });
+  const staged = layout.staged.nodes.find(({ id }) => id === node.id);
+  const isNew = staged ? staged.change === "remove" : node.role === "none";
+  const fields = (/** @type {ReturnType<typeof assignmentOf>} */ { zone, isGateway, capacity, isWitness }) => ({
+    zone: zone ?? "",
+    capacity: capacity ? bytes(capacity) : "",
+    gateway: isGateway,
+    witness: isWitness,
+  });
+  const roleOf = (/** @type {Draft} */ { stored, values, isChanged }) => {
+    if (values.gateway) return { kind: "gateway" };
+    const entered = () => (values.capacity.trim() ? parseSize(values.capacity, "capacity") : 0);
+    const capacity = isChanged("capacity") ? entered() : stored.capacity;
+    if (!capacity && !values.witness) throw new Error("Enter the capacity as a size with a unit, such as 2 TiB.");
+    return { kind: "storage", capacity_bytes: capacity ?? 0 };
   };
-  const save = async (/** @type {FormData} */ form) => {
-    const isWitness = form.has("witness");
-    if (isWitness && form.has("gateway")) throw new Error("A node cannot be both a gateway and a witness.");
-    await assign(form);
-    if (isWitness !== wasWitness) await stage({ change: "shares", witnesses: { [node.id]: isWitness } });
+  const build = (/** @type {Draft} */ draft) => {
+    const { zone, gateway, witness } = draft.values;
+    if (witness && gateway) throw new Error("A node cannot be both a gateway and a witness.");
+    const hasNewRole = isNew || draft.isChanged("capacity", "gateway", "witness");
+    const assignment = { change: "assign", node: node.id, zone: zone.trim(), role: hasNewRole ? roleOf(draft) : null };
+    const witnesses = { change: "shares", witnesses: { [node.id]: witness } };
+    return draft.isChanged("witness") ? [assignment, witnesses] : [assignment];
   };
-  return html`<${FormDialog} title=${called(node)} button="Stage" save=${save} onClose=${onClose}>
-    <${Zone} layout=${layout} value=${node.zone} />
-    <label>
-      Capacity
-      <input name="capacity" placeholder="2 TiB" defaultValue=${offered} />
-    </label>
-    <label>
-      <input type="checkbox" name="gateway" defaultChecked=${node.role === "gateway"} /> Gateway: serves clients but stores no data
-    </label>
-    <${Witness} layout=${layout} isWitness=${wasWitness} />
+  const save = async (/** @type {object[]} */ changes) => {
+    for (const change of changes) await stage(change);
+  };
+  const content = (/** @type {Draft} */ { stored, field, checkbox }) => html`
+    <${Zone} layout=${layout} ...${field("zone")} />
+    <label>Capacity <input ...${field("capacity")} placeholder="2 TiB" /></label>
+    <label><input ...${checkbox("gateway")} /> Gateway: serves clients but stores no data</label>
+    <${Witness} layout=${layout} isWitness=${stored.isWitness} ...${checkbox("witness")} />
     <p class="hint">Staged changes take effect when you apply them.</p>
-  <//>`;
+  `;
+  const read = async () => assignmentOf(await admin("GET", "/v1/layout"), node);
+  return html`<${Form} title=${called(node)} noun="node" button="Stage" ...${{ isNew, read, fields, build, save, onClose }}>${content}<//>`;
 }
 
 /** @param {{ node: Node, stage: Stage, onClose: () => void }} props */
@@ -336,33 +353,47 @@ const ForgetDialog = ({ node, reload, onClose }) => {
   <//>`;
 };
 
+/** @param {Layout} layout */
+const isGrowing = (layout) => layout.desired_replication_factor > layout.replication_factor;
+
+/** The replication settings, including staged changes. @param {Layout} layout */
+const replicationOf = (layout) => ({
+  replication_factor: `${layout.staged.replication_factor ?? (isGrowing(layout) ? "" : layout.replication_factor)}`,
+  zone_redundancy: `${layout.staged.zone_redundancy ?? layout.zone_redundancy}`,
+});
+
 /** @param {{ layout: Layout, stage: Stage, onClose: () => void }} props */
 function CopiesDialog({ layout, stage, onClose }) {
-  const isGrowing = layout.desired_replication_factor > layout.replication_factor;
-  const save = (/** @type {FormData} */ form) => {
-    const [copies, zones] = [Number(form.get("copies")), String(form.get("zones"))];
-    return stage({
-      change: "config",
-      replication_factor: copies || null,
-      zone_redundancy: zones === String(layout.zone_redundancy) ? null : zones === "maximum" ? zones : Number(zones),
-    });
-  };
-  const counts = Array.from({ length: layout.replication_factor }, (_, index) => index + 1);
-  return html`<${FormDialog} title="Replication" button="Stage" save=${save} onClose=${onClose}>
+  const build = (/** @type {Draft} */ { changes }) => ({
+    change: "config",
+    ...changes({
+      replication_factor: (text) => Number(text) || null,
+      zone_redundancy: (text) => (text === "maximum" ? text : Number(text)),
+    }),
+  });
+  const most = Math.max(layout.replication_factor, layout.staged.replication_factor ?? 0);
+  const counts = Array.from({ length: most }, (_, index) => index + 1);
+  const content = (/** @type {Draft} */ { field }) => html`
     <label>
       Replication factor
-      <input name="copies" type="number" min="1" max="9" autofocus placeholder="automatic" defaultValue=${layout.staged.replication_factor ?? (isGrowing ? "" : layout.replication_factor)} />
+      <input ...${field("replication_factor")} type="number" min="1" max="9" autofocus placeholder="automatic" />
     </label>
-    ${isGrowing && html`<p class="hint">The factor rises to ${layout.desired_replication_factor} as storage nodes are added, unless you enter another one.</p>`}
+    ${isGrowing(layout) && html`<p class="hint">The factor rises to ${layout.desired_replication_factor} as storage nodes are added, unless you enter another one.</p>`}
     <label>
       Number of zones
-      <select name="zones">
+      <select ...${field("zone_redundancy")}>
         <option value="maximum">as many as possible</option>
-        ${counts.map(
-          (count) =>
-            html`<option value=${count} selected=${count === layout.zone_redundancy}>at least ${count}</option>`,
-        )}
+        ${counts.map((count) => html`<option value=${count}>at least ${count}</option>`)}
       </select>
     </label>
-  <//>`;
+  `;
+  return html`<${Form}
+    title="Replication"
+    button="Stage"
+    read=${() => admin("GET", "/v1/layout").then(replicationOf)}
+    fields=${(/** @type {object} */ replication) => replication}
+    build=${build}
+    save=${stage}
+    onClose=${onClose}
+  >${content}<//>`;
 }

@@ -1,10 +1,12 @@
 // Erasure coding and the witness: the setting of a bucket, and their part of the layout.
 
+import { Form } from "../form.js";
 import { admin } from "../session.js";
 import { bytes, sentence } from "../text.js";
 import { FormDialog, html, Problem, SettingCard, useAction, useDialog } from "../ui.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {{ erasure_code: string | null, usable_bytes: number | null, witness: string | null, notes: string[] }} Coding
  * @typedef {{ erasure_code: string | null, allow_zone_loss: boolean, witnesses: Record<string, boolean> }} StagedShares
  */
@@ -64,24 +66,33 @@ export const describeStagedShares = (shares, name) => [
   ...Object.entries(shares.witnesses).map(([id, isWitness]) => `${name(id)} is ${isWitness ? "the" : "not a"} witness`),
 ];
 
-/** @param {{ layout: import("./cluster.js").Layout, stage: import("./cluster.js").Stage, onClose: () => void }} props */
-export function CodeDialog({ layout, stage, onClose }) {
-  const { shares } = layout.staged;
-  const current = shares.erasure_code ?? layout.coding.erasure_code ?? "none";
-  const save = (/** @type {FormData} */ form) =>
-    stage({ change: "shares", erasure_code: form.get("code"), allow_zone_loss: form.has("zone-loss") });
-  return html`<${FormDialog} title="Erasure code" button="Stage" save=${save} onClose=${onClose}>
+/** The code, including a staged change. @param {import("./cluster.js").Layout} layout */
+const codeOf = ({ staged: { shares }, coding }) => ({
+  erasure_code: shares.erasure_code ?? coding.erasure_code ?? "none",
+  allow_zone_loss: shares.allow_zone_loss,
+});
+
+/** @param {{ stage: import("./cluster.js").Stage, onClose: () => void }} props */
+export function CodeDialog({ stage, onClose }) {
+  const content = (/** @type {Draft} */ { field, checkbox }) => html`
     <label>
       Code
-      <select name="code" autofocus>
-        ${Object.entries(CODES).map(([code, text]) => html`<option value=${code} defaultSelected=${code === current}>${text}</option>`)}
+      <select ...${field("erasure_code")} autofocus>
+        ${Object.entries(CODES).map(([code, text]) => html`<option value=${code}>${text}</option>`)}
       </select>
     </label>
     <p class="hint">
       The code applies only to buckets in whose settings you enable it. Its number of nodes becomes the replication factor of all other data. Use 2+1 only for data that also exists elsewhere.
     </p>
-    <label>
-      <input type="checkbox" name="zone-loss" defaultChecked=${shares.allow_zone_loss} /> Accept that the loss of one zone can destroy coded data
-    </label>
-  <//>`;
+    <label><input ...${checkbox("allow_zone_loss")} /> Accept that the loss of one zone can destroy coded data</label>
+  `;
+  return html`<${Form}
+    title="Erasure code"
+    button="Stage"
+    read=${() => admin("GET", "/v1/layout").then(codeOf)}
+    fields=${(/** @type {object} */ code) => code}
+    build=${(/** @type {Draft} */ { values }) => ({ change: "shares", ...values })}
+    save=${stage}
+    onClose=${onClose}
+  >${content}<//>`;
 }

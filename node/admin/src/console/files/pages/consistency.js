@@ -1,11 +1,13 @@
 // The read mode and the content addressing of a bucket.
 
+import { Form } from "../form.js";
 import { admin } from "../session.js";
 import { some } from "../text.js";
-import { Checkbox, html, Problem, SaveButton, SettingCard, useAction } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { html, SettingCard } from "../ui.js";
+import { settingOf } from "./buckets.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {{ mode: string, per_request: boolean, max_stale_s: number, offline_s: number, offline_signed: boolean }} Consistency
  * @typedef {{ allow_delete: boolean }} Addressing
  * @typedef {{ bucket: import("./buckets.js").BucketDetails, reload: () => Promise<void> }} Props
@@ -28,68 +30,75 @@ const MODES = {
   },
 };
 
+/** @param {Consistency} consistency */
+function fieldsOf({ mode, per_request, max_stale_s, offline_s, offline_signed }) {
+  const [unit, unitSeconds] = Object.entries(UNIT_SECONDS).find(([, seconds]) => offline_s % seconds === 0) ?? ["", 1];
+  const offline = `${offline_s / unitSeconds || ""}`;
+  return { mode, per_request, max_stale_s: `${max_stale_s}`, offline, unit, offline_signed };
+}
+
+/** @param {Draft} draft */
+const allowsLocalReads = ({ values }) => values.mode !== "linearizable" || values.per_request;
+
+/** @param {Draft} draft */
+function build(draft) {
+  const { mode, per_request, max_stale_s, offline, unit, offline_signed } = draft.values;
+  if (!allowsLocalReads(draft)) return { mode, per_request };
+  const offline_s = Number(offline) * (UNIT_SECONDS[unit] ?? 1);
+  if (offline_s > OFFLINE_MAX_S) throw new Error("The offline period can be at most 30 days.");
+  return { mode, per_request, max_stale_s: Number(max_stale_s), offline_s, offline_signed };
+}
+
 /** @param {Props} props */
-export function ReadMode({ bucket: { name, consistency }, reload }) {
-  const [mode, setMode] = useState(consistency.mode);
-  const [perRequest, setPerRequest] = useState(consistency.per_request);
-  const [isSigned, setSigned] = useState(consistency.offline_signed);
-  const { isBusy, isDone, error, act } = useAction();
-  const isPerRequest = mode === "linearizable" && perRequest;
-  const isLocal = mode !== "linearizable" || isPerRequest;
-  const save = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const offline = Number(form.get("offline")) * (UNIT_SECONDS[String(form.get("unit"))] ?? 1);
-    const local = { max_stale_s: Number(form.get("max_stale")), offline_s: offline, offline_signed: isSigned };
-    void act(async () => {
-      if (offline > OFFLINE_MAX_S) throw new Error("The offline period can be at most 30 days.");
-      const body = { mode, per_request: isPerRequest, ...(isLocal && local) };
-      await admin("POST", `/v1/buckets/${name}/consistency`, body);
-      await reload();
-    });
-  };
+export function ReadMode({ bucket, reload }) {
+  const { name, consistency } = bucket;
+  const save = (/** @type {object} */ next) => admin("POST", `/v1/buckets/${name}/consistency`, next).then(reload);
   const tag = consistency.mode !== "linearizable" && html`<span class="tag">${consistency.mode}</span>`;
   const isInUse = consistency.mode !== "linearizable" || consistency.per_request;
-  return html`<${SettingCard} title="Read mode" tag=${tag} isInUse=${isInUse} error=${error}>
-    <form onSubmit=${save}>
-      <label>
-        Mode of GET and HEAD
-        <select value=${mode} onChange=${(/** @type {any} */ { target }) => setMode(target.value)}>
-          ${Object.entries(MODES).map(([value, { title }]) => html`<option value=${value}>${title}</option>`)}
-        </select>
-      </label>
-      <p class="hint">${MODES[mode]?.hint}</p>
-      ${mode === "linearizable" && html`<${Checkbox} label="Let requests choose a local mode" checked=${perRequest} onChange=${setPerRequest} />`}
-      ${isLocal && html`<${Bounds} consistency=${consistency} isSigned=${isSigned} setSigned=${setSigned} />`}
-      <${Problem} error=${error} />
-      <${SaveButton} isBusy=${isBusy} isDone=${isDone} />
-    </form>
+  return html`<${SettingCard} title="Read mode" tag=${tag} isInUse=${isInUse}>
+    <${Form} ...${settingOf(bucket, (bucket) => bucket.consistency)} fields=${fieldsOf} build=${build} save=${save}>${Fields}<//>
   <//>`;
 }
 
-/** @param {{ consistency: Consistency, isSigned: boolean, setSigned: (isSigned: boolean) => void }} props */
-function Bounds({ consistency: { max_stale_s, offline_s }, isSigned, setSigned }) {
-  const [unit, unitSeconds] = Object.entries(UNIT_SECONDS).find(([, seconds]) => offline_s % seconds === 0) ?? ["", 1];
-  return html`<label>
-      Staleness bound in seconds
-      <input name="max_stale" type="number" min="1" max=${MAX_STALE_MAX_S} required defaultValue=${max_stale_s} />
+/** @param {Draft} draft */
+function Fields(draft) {
+  const { stored, values, field, checkbox, set } = draft;
+  // The checkbox belongs to the linearizable mode, and must not stay in effect while it is hidden.
+  const setMode = (/** @type {any} */ { target: { value: mode } }) =>
+    set({ mode, per_request: mode === stored.mode && stored.per_request });
+  return html`
+    <label>
+      Mode of GET and HEAD
+      <select ...${field("mode")} onInput=${setMode}>
+        ${Object.entries(MODES).map(([value, { title }]) => html`<option value=${value}>${title}</option>`)}
+      </select>
     </label>
-    <div class="pair">
-      <label>Offline period <input name="offline" type="number" min="0" placeholder="none" defaultValue=${offline_s / unitSeconds || ""} /></label>
-      <label>
-        Unit of the period
-        <select name="unit">
-          ${Object.keys(UNIT_SECONDS).map((name) => html`<option defaultSelected=${name === unit}>${name}</option>`)}
-        </select>
-      </label>
-    </div>
-    <p class="hint">
-      A site without a quorum keeps serving bounded reads to anonymous users for the staleness bound plus the offline period.
-      Making the bucket private can take that long to reach such a site.
-    </p>
-    <${Checkbox} label="Also serve signed requests without a quorum" checked=${isSigned} onChange=${setSigned} />
-    ${isSigned && html`<p class="notice warning">A revoked access key can then keep reading in such a site for that long.</p>`}`;
+    <p class="hint">${MODES[values.mode]?.hint}</p>
+    ${values.mode === "linearizable" && html`<label><input ...${checkbox("per_request")} /> Let requests choose a local mode</label>`}
+    ${allowsLocalReads(draft) && html`<${Bounds} ...${draft} />`}
+  `;
 }
+
+/** @param {Draft} draft */
+const Bounds = ({ values, field, checkbox }) => html`
+  <label>
+    Staleness bound in seconds
+    <input ...${field("max_stale_s")} type="number" min="1" max=${MAX_STALE_MAX_S} required />
+  </label>
+  <div class="pair">
+    <label>Offline period <input ...${field("offline")} type="number" min="0" placeholder="none" /></label>
+    <label>
+      Unit of the period
+      <select ...${field("unit")}>${Object.keys(UNIT_SECONDS).map((name) => html`<option>${name}</option>`)}</select>
+    </label>
+  </div>
+  <p class="hint">
+    A site without a quorum keeps serving bounded reads to anonymous users for the staleness bound plus the offline period.
+    Making the bucket private can take that long to reach such a site.
+  </p>
+  <label><input ...${checkbox("offline_signed")} /> Also serve signed requests without a quorum</label>
+  ${values.offline_signed && html`<p class="notice warning">A revoked access key can then keep reading in such a site for that long.</p>`}
+`;
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails }} props */
 export function ContentAddressing({ bucket: { name, content_addressing, consistency } }) {

@@ -1,8 +1,8 @@
 // The CORS rules of a bucket.
 
-import { CORS, serialize } from "../ruleset.js";
-import { inXml, read } from "../s3.js";
-import { FormDialog, html, Name } from "../ui.js";
+import { Form } from "../form.js";
+import { CORS, textElement, withChildren } from "../ruleset.js";
+import { html, Name } from "../ui.js";
 import { RuleList } from "./ruleset.js";
 
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -47,38 +47,59 @@ function origin(text) {
   return `${scheme ?? ""}${host}`.replace(/^(https:.*):443$|^(http:.*):80$/, "$1$2");
 }
 
-/** @param {import("./ruleset.js").EditorProps} props */
-function Editor({ rule, save, onClose }) {
+/** @param {Element | undefined} rule */
+function fieldsOf(rule) {
   const stored = (/** @type {string} */ name, /** @type {string[]} */ initial) => (rule ? values(rule, name) : initial);
-  const submit = async (/** @type {FormData} */ form) => {
-    const entered = (/** @type {string} */ name) =>
-      form
-        .getAll(name)
-        .join(" ")
-        .match(/[^\s,]+/g) ?? [];
-    if (!form.has("AllowedMethod")) throw new Error("Select at least one method.");
-    const elements = ["AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"].flatMap(
-      (name) =>
-        entered(name).map((text) => `<${name}>${inXml(name === "AllowedOrigin" ? origin(text) : text)}</${name}>`),
-    );
-    const id = rule?.querySelector("ID");
-    await save(`<CORSRule>${id ? serialize(id) : ""}${elements.join("")}</CORSRule>`);
+  return {
+    AllowedOrigin: stored("AllowedOrigin", []).join("\n"),
+    AllowedMethod: stored("AllowedMethod", ["GET", "HEAD"]),
+    AllowedHeader: stored("AllowedHeader", ["*"]).join(", "),
+    ExposeHeader: stored("ExposeHeader", ["ETag"]).join(", "),
+    MaxAgeSeconds: stored("MaxAgeSeconds", ["3600"]).join(),
   };
-  return html`<${FormDialog} title=${rule ? "Edit CORS rule" : "New CORS rule"} button="Save" save=${submit} onClose=${onClose}>
-    <label>
-      Allowed origins, one per line, or * for all
-      <textarea name="AllowedOrigin" required autofocus rows="3" spellcheck="false" placeholder="https://app.example.org" defaultValue=${stored("AllowedOrigin", []).join("\n")}></textarea>
-    </label>
-    <fieldset class="inline">
-      <legend>Allowed methods</legend>
-      ${METHODS.map(
-        (method) =>
-          html`<label><input type="checkbox" name="AllowedMethod" value=${method} defaultChecked=${stored("AllowedMethod", ["GET", "HEAD"]).includes(method)} />${method}</label>`,
-      )}
-    </fieldset>
-    <label>Allowed request headers <input name="AllowedHeader" spellcheck="false" defaultValue=${stored("AllowedHeader", ["*"]).join(", ")} /></label>
-    <label>Exposed response headers <input name="ExposeHeader" spellcheck="false" defaultValue=${stored("ExposeHeader", ["ETag"]).join(", ")} /></label>
-    <label>Preflight cache time in seconds <input name="MaxAgeSeconds" type="number" min="0" defaultValue=${rule ? read(rule, "MaxAgeSeconds") : "3600"} /></label>
-    <p class="hint">CORS grants no access: a request still needs a signature or a public object.</p>
-  <//>`;
 }
+
+/** @param {import("../form.js").Draft} draft @param {Element | undefined} rule */
+function buildRule(draft, rule) {
+  if (draft.values.AllowedMethod.length === 0) throw new Error("Select at least one method.");
+  const words = (/** @type {string} */ text) => text.match(/[^\s,]+/g) ?? [];
+  // Origins that an S3 client has stored stay as they are.
+  const keptOrigin = (/** @type {string} */ text) =>
+    values(rule, "AllowedOrigin").includes(text) ? text : origin(text);
+  const changes = draft.changes({
+    AllowedOrigin: (text) => words(text).map(keptOrigin),
+    AllowedMethod: (methods) => methods,
+    AllowedHeader: words,
+    ExposeHeader: words,
+    MaxAgeSeconds: words,
+  });
+  const elements = (/** @type {[string, string[]]} */ [name, texts]) => [
+    name,
+    texts.map((text) => textElement(name, text)).join(""),
+  ];
+  return withChildren(CORS.rule, rule, Object.fromEntries(Object.entries(changes).map(elements)));
+}
+
+/** @param {import("./ruleset.js").EditorProps} props */
+const Editor = ({ rule, form }) => html`<${Form}
+  ...${form}
+  title=${rule ? "Edit CORS rule" : "New CORS rule"}
+  fields=${() => fieldsOf(rule)}
+  build=${(/** @type {import("../form.js").Draft} */ draft) => buildRule(draft, rule)}
+>${Fields}<//>`;
+
+/** @param {import("../form.js").Draft} draft */
+const Fields = ({ field, choice }) => html`
+  <label>
+    Allowed origins, one per line, or * for all
+    <textarea ...${field("AllowedOrigin")} required autofocus rows="3" spellcheck="false" placeholder="https://app.example.org"></textarea>
+  </label>
+  <fieldset class="inline">
+    <legend>Allowed methods</legend>
+    ${METHODS.map((method) => html`<label><input ...${choice("AllowedMethod", method)} />${method}</label>`)}
+  </fieldset>
+  <label>Allowed request headers <input ...${field("AllowedHeader")} spellcheck="false" /></label>
+  <label>Exposed response headers <input ...${field("ExposeHeader")} spellcheck="false" /></label>
+  <label>Preflight cache time in seconds <input ...${field("MaxAgeSeconds")} type="number" min="0" /></label>
+  <p class="hint">CORS grants no access: a request still needs a signature or a public object.</p>
+`;

@@ -1,7 +1,11 @@
 // The parts that the pages of policies, groups, roles and providers share.
 
+import { admin } from "../session.js";
 import { encode } from "../sign.js";
 import { FormDialog, html, Name } from "../ui.js";
+import { nullOn } from "../versions.js";
+
+/** @typedef {import("../form.js").Draft} Draft */
 
 /** The admin route of a named item. @param {string} collection @param {string} name */
 export function pathOf(collection, name) {
@@ -12,15 +16,19 @@ export function pathOf(collection, name) {
 /** @param {FormData} form @param {string} field */
 export const textOf = (form, field) => String(form.get(field) ?? "").trim();
 
-/** The values of the selected checkboxes. @param {FormData} form @param {string} field */
-export const selectionOf = (form, field) => form.getAll(field).map(String);
-
-/** The name for a new item. Saving under an existing name would replace that item. @param {FormData} form @param {{ name: string }[]} existing */
-export function unusedName(form, existing) {
-  const name = textOf(form, "name");
-  if (existing.some((item) => item.name === name)) throw new Error("This name is already in use. Choose another one.");
-  return name;
+/** The props of a form that edits a named item, or creates one. Saving under an existing name would replace that item.
+ * @param {string} collection @param {string} noun @param {string | undefined} name @param {(item: any) => unknown} select
+ */
+export function entityForm(collection, noun, name, select) {
+  const title = name ? html`Edit the ${noun} <${Name} text=${name} />` : `New ${noun}`;
+  if (name) return { title, noun, read: () => admin("GET", pathOf(collection, name)).then(select) };
+  const read = (/** @type {import("../form.js").Values} */ values) =>
+    admin("GET", pathOf(collection, values.name.trim())).catch(nullOn(404));
+  return { title, noun, read, stored: null };
 }
+
+/** @param {string[]} from @param {string[]} to */
+export const added = (from, to) => to.filter((name) => !from.includes(name));
 
 /** The display names of keys and roles. @param {string[]} ids @param {import("./keys.js").Key[]} keys */
 export function keyNames(ids, keys) {
@@ -28,8 +36,9 @@ export function keyNames(ids, keys) {
   return ids.map((id) => names.get(id) || id);
 }
 
-export const NameField = () =>
-  html`<label>Name <input name="name" required autofocus maxlength="128" spellcheck="false" autocapitalize="off" /></label>`;
+/** @param {{ draft: Draft }} props */
+export const NameField = ({ draft }) =>
+  html`<label>Name <input ...${draft.field("name")} required pattern=".*\\S.*" autofocus maxlength="128" spellcheck="false" autocapitalize="off" /></label>`;
 
 /** @param {{ names: string[] }} props */
 export const NameList = ({ names }) =>
@@ -38,13 +47,15 @@ export const NameList = ({ names }) =>
     : html`<span class="hint">none</span>`;
 
 /** Checkboxes for a set of names. A selected name that no longer exists is listed too, so that saving never drops it unnoticed.
- * @param {{ legend: string, field: string, items: { name: string }[], selected?: string[] }} props
+ * @param {{ legend: string, field: string, items: { name: string }[], draft: Draft }} props
  */
-export function Choices({ legend, field, items, selected = [] }) {
+export function Choices({ legend, field, items, draft }) {
+  /** @type {string[]} */
+  const selected = draft.stored?.[field] ?? [];
   const names = items.map(({ name }) => name);
   const missing = selected.filter((name) => !names.includes(name));
   const choice = (/** @type {string} */ name) => html`<label key=${name}>
-    <input type="checkbox" name=${field} value=${name} defaultChecked=${selected.includes(name)} />
+    <input ...${draft.choice(field, name)} />
     ${" "}<${Name} text=${name} />${missing.includes(name) && html` <span class="tag bad">missing</span>`}
   </label>`;
   return html`<fieldset>
@@ -87,11 +98,9 @@ export function EntityTable({ intro, noun, columns, rows, onNew }) {
   `;
 }
 
-/** The title of the dialog that creates or edits an item. @param {string} noun @param {{ name: string }} [item] */
-export const editTitle = (noun, item) => (item ? html`Edit the ${noun} <${Name} text=${item.name} />` : `New ${noun}`);
-
-/** @param {{ noun: string, name: string, save: () => Promise<unknown>, onClose: () => void, children?: any }} props */
-export const RemoveDialog = ({ noun, name, save, onClose, children }) =>
+/** @param {{ noun: string, name: string, save: () => Promise<unknown>, onClose: () => void, warning?: any, children?: any }} props */
+export const RemoveDialog = ({ noun, name, save, onClose, warning, children }) =>
   html`<${FormDialog} title=${html`Delete the ${noun} <${Name} text=${name} />?`} button="Delete" isDanger=${true} save=${save} onClose=${onClose}>
     <p>${children}</p>
+    ${warning}
   <//>`;

@@ -1,25 +1,31 @@
 // Groups, which are lists of policies, and the policies and groups of one access key.
 
+import { Form } from "../form.js";
 import { admin } from "../session.js";
-import { Dialog, FormDialog, html, Name, Problem, useDialog, useLoad } from "../ui.js";
+import { sentence } from "../text.js";
+import { Dialog, html, Name, Problem, useDialog, useLoad } from "../ui.js";
 import {
+  added,
   Choices,
   EntityTable,
-  editTitle,
+  entityForm,
   keyNames,
   NameField,
   NameList,
   pathOf,
   RemoveDialog,
-  selectionOf,
-  unusedName,
 } from "./entities.js";
+import { confirmDenial, includesDenial, ownGroups } from "./lockout.js";
 import { indented } from "./policies.js";
 
-/** @typedef {import("./identity.js").Group} Group */
+/**
+ * @typedef {import("../form.js").Draft} Draft
+ * @typedef {import("./identity.js").Group} Group
+ */
 
 /** @param {import("./identity.js").TabProps} props */
-export function Groups({ directory: { groups, policies, keys, providers }, change }) {
+export function Groups({ me, directory, change }) {
+  const { groups, policies, keys, providers } = directory;
   const { dialog, open, close } = useDialog();
   const mappedFrom = (/** @type {string} */ group) =>
     providers.flatMap(({ name, settings }) =>
@@ -37,10 +43,25 @@ export function Groups({ directory: { groups, policies, keys, providers }, chang
     ],
     actions: { Edit: () => open({ isEditing: true, group }), Delete: () => open({ remove: group.name }) },
   });
-  const save = async (/** @type {FormData} */ form) => {
-    const name = dialog.group?.name ?? unusedName(form, groups);
-    await change("POST", pathOf("groups", name), { policies: selectionOf(form, "policies") });
+  const save = (/** @type {string[]} */ policies, /** @type {Draft} */ { values }) =>
+    change("POST", pathOf("groups", dialog.group?.name ?? values.name.trim()), { policies });
+  const confirm = (/** @type {string[]} */ policies) =>
+    !(ownGroups(me, directory).includes(dialog.group?.name) && includesDenial(directory, policies)) || confirmDenial();
+  const remove = async () => {
+    const path = pathOf("groups", dialog.remove);
+    const users = [...keyNames((await admin("GET", path)).keys, keys), ...mappedFrom(dialog.remove)];
+    if (users.length > 0) {
+      throw new Error(
+        `The group is used by ${users.join(", ")}. Remove them first, with “Policies…” under Access keys, or with “Edit…” under Roles or Providers.`,
+      );
+    }
+    await change("DELETE", path);
   };
+  const content = (/** @type {Draft} */ draft) => html`
+    ${!draft.stored && html`<${NameField} draft=${draft} />`}
+    <${Choices} legend="Policies" field="policies" items=${policies} draft=${draft} />
+    <p class="hint">To add a key to a group, choose “Policies” on the page of access keys.</p>
+  `;
   return html`
     <${EntityTable}
       intro="The policies of a group apply to its keys and roles, and to the users whom a provider maps to it."
@@ -51,52 +72,93 @@ export function Groups({ directory: { groups, policies, keys, providers }, chang
     />
     ${
       dialog.isEditing &&
-      html`<${FormDialog} title=${editTitle("group", dialog.group)} button="Save" save=${save} onClose=${close}>
-        ${!dialog.group && html`<${NameField} />`}
-        <${Choices} legend="Policies" field="policies" items=${policies} selected=${dialog.group?.policies} />
-        <p class="hint">To add a key to a group, choose “Policies” on the page of access keys.</p>
-      <//>`
+      html`<${Form}
+        ...${entityForm("groups", "group", dialog.group?.name, ({ policies }) => ({ policies }))}
+        fields=${(/** @type {Group | null} */ group) => ({ name: "", policies: group?.policies ?? [] })}
+        build=${(/** @type {Draft} */ { values }) => values.policies}
+        confirm=${confirm}
+        save=${save}
+        onClose=${close}
+      >${content}<//>`
     }
     ${
       dialog.remove &&
-      html`<${RemoveDialog} noun="group" name=${dialog.remove} save=${() => change("DELETE", pathOf("groups", dialog.remove))} onClose=${close}>
+      html`<${RemoveDialog} noun="group" name=${dialog.remove} save=${remove} onClose=${close}>
         A group can be deleted only if it has no members and no provider maps to it. Its policies are kept.
       <//>`
     }
   `;
 }
 
-/** Only the differences are sent, so that a concurrent change to the key is not undone. @param {string[]} from @param {string[]} to */
-const added = (from, to) => to.filter((name) => !from.includes(name));
+/** @param {{ policies?: string[], groups?: string[] }} attachments */
+const attachedOf = ({ policies = [], groups = [] }) => ({ policies, groups });
 
-/** @param {{ accessKey: import("./keys.js").Key, keys: import("./keys.js").Key[], onSaved: () => Promise<void>, onClose: () => void }} props */
-export function AttachDialog({ accessKey: { id, name }, keys, onSaved, onClose }) {
+/** Only the differences are sent, so that a concurrent change to the key is not undone. @param {Draft} draft */
+function buildAttachments({ stored, values }) {
+  const { policies, groups } = attachedOf(stored);
+  return {
+    attach: added(policies, values.policies),
+    detach: added(values.policies, policies),
+    join: added(groups, values.groups),
+    leave: added(values.groups, groups),
+  };
+}
+
+/** @param {{ permissions: import("./sharing.js").Permission[] }} props */
+function GrantNotice({ permissions }) {
+  const granted = permissions.filter(({ owns, reads, writes }) => !owns && (reads || writes));
+  const link = (/** @type {{ bucket: string }} */ { bucket }, /** @type {number} */ index) =>
+    html`${index > 0 && ", "}<a href="#/buckets/${bucket}/sharing">${bucket}</a>`;
+  return (
+    granted.length > 0 &&
+    html`<p class="notice warning">
+      This key has a permission for all objects in ${granted.map(link)}, and a policy that allows less does not limit it. To
+      limit the key to a folder, also choose “Revoke” in the bucket's Sharing tab.
+    </p>`
+  );
+}
+
+/** @param {{ me: import("../main.js").Me, accessKey: import("./keys.js").Key, keys: import("./keys.js").Key[],
+ *   onSaved: () => Promise<void>, onClose: () => void }} props
+ */
+export function AttachDialog({ me, accessKey: { id, name }, keys, onSaved, onClose }) {
   const path = `${pathOf("keys", id)}/policies`;
-  const load = () => Promise.all([admin("GET", path), admin("GET", "/v1/policies"), admin("GET", "/v1/groups")]);
+  const load = () => Promise.all(["/v1/policies", "/v1/groups", pathOf("keys", id)].map((path) => admin("GET", path)));
   const { value, error } = useLoad(load, [id]);
   const title = html`Policies of <${Name} text=${name || id} />`;
   if (!value) return error && html`<${Dialog} title=${title} onClose=${onClose}><${Problem} error=${error} /><//>`;
-  const [{ policies = [], groups = [], inline = {}, inherits_from: parent, limit }, allPolicies, allGroups] = value;
-  const save = async (/** @type {FormData} */ form) => {
-    const [newPolicies, newGroups] = [selectionOf(form, "policies"), selectionOf(form, "groups")];
-    await admin("POST", path, {
-      attach: added(policies, newPolicies),
-      detach: added(newPolicies, policies),
-      join: added(groups, newGroups),
-      leave: added(newGroups, groups),
-    });
-    await onSaved();
-  };
+  const [policies, groups, details] = value;
+  const confirm = (/** @type {ReturnType<typeof buildAttachments>} */ { attach, join }) =>
+    !(id === me.id && includesDenial({ policies, groups }, attach, join)) || confirmDenial();
   const document = (/** @type {any} */ summary, /** @type {string} */ text) =>
     html`<details><summary>${summary}</summary><pre tabindex="0">${indented(text)}</pre></details>`;
-  return html`<${FormDialog} title=${title} button="Save" save=${save} onClose=${onClose}>
-    <${Choices} legend="Policies" field="policies" items=${allPolicies} selected=${policies} />
-    <${Choices} legend="Groups" field="groups" items=${allGroups} selected=${groups} />
-    ${parent && html`<p>This key also has the policies of <${NameList} names=${keyNames([parent], keys)} />.</p>`}
-    ${Object.entries(inline).map(([name, text]) => document(html`Inline policy <${Name} text=${name} />`, text))}
-    ${limit && document("Policy that restricts this key", limit)}
-    <p class="hint">
-      <a href="#/identity/policies">Manage policies</a> or <a href="#/identity/check?key=${encodeURIComponent(id)}">check the access of this key</a>.
-    </p>
-  <//>`;
+  const content = (/** @type {Draft} */ draft) => {
+    const { inline = {}, inherits_from: parent, limit } = draft.stored;
+    return html`
+      <${Choices} legend="Policies" field="policies" items=${policies} draft=${draft} />
+      <${Choices} legend="Groups" field="groups" items=${groups} draft=${draft} />
+      <${GrantNotice} permissions=${details.permissions} />
+      <${KeyWarnings} warnings=${details.warnings} />
+      ${parent && html`<p>This key also has the policies of <${NameList} names=${keyNames([parent], keys)} />.</p>`}
+      ${Object.entries(inline).map(([name, text]) => document(html`Inline policy <${Name} text=${name} />`, text))}
+      ${limit && document("Policy that restricts this key", limit)}
+      <p class="hint">
+        <a href="#/identity/policies">Manage policies</a> or <a href="#/identity/check?key=${encodeURIComponent(id)}">check the access of this key</a>.
+      </p>
+    `;
+  };
+  return html`<${Form}
+    title=${title}
+    noun="key"
+    read=${() => admin("GET", path)}
+    fields=${attachedOf}
+    build=${buildAttachments}
+    confirm=${confirm}
+    save=${(/** @type {object} */ change) => admin("POST", path, change).then(onSaved)}
+    onClose=${onClose}
+  >${content}<//>`;
 }
+
+/** @param {{ warnings: string[] }} props */
+export const KeyWarnings = ({ warnings }) =>
+  warnings.map((text) => html`<p class="notice warning" role="alert"><${Name} text=${sentence(text)} /></p>`);

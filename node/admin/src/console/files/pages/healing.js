@@ -1,11 +1,13 @@
 // Automatic re-replication: its settings, and the countdown or the blocking guard of each pending change.
 
+import { Form } from "../form.js";
 import { called } from "../health.js";
 import { admin } from "../session.js";
 import { duration } from "../text.js";
 import { FormDialog, html, Name, useDialog } from "../ui.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("../health.js").Status} Status
  * @typedef {{ id: string, change: "leave-out" | "readmit", seconds_left: number,
  *   blocked: { guard: string, reason: string } | null }} Pending
@@ -33,28 +35,8 @@ export function Healing({ status, reload }) {
     <${PendingChanges} status=${status} />
     <button type="button" onClick=${() => open({ period: true })}>Set period…</button>${" "}
     ${after !== null && html`<button type="button" onClick=${() => open({ hold: true })}>Hold…</button>`}
-    ${
-      dialog.period &&
-      html`<${HoursDialog}
-        title="Automatic re-replication"
-        label="Hours offline"
-        hint="The data of a node that is offline for this time is copied to the other nodes. 0 turns this off."
-        seconds=${after ?? 24 * HOUR_S}
-        save=${(/** @type {number} */ seconds) => change("/v1/layout/healing", { after_s: seconds || null })}
-        onClose=${close}
-      />`
-    }
-    ${
-      dialog.hold &&
-      html`<${HoursDialog}
-        title="Hold automatic re-replication"
-        label="Hours from now"
-        hint="No node is left out or readmitted automatically during the hold. 0 ends it."
-        seconds=${72 * HOUR_S}
-        save=${(/** @type {number} */ seconds) => change("/v1/layout/hold", { duration_s: seconds })}
-        onClose=${close}
-      />`
-    }
+    ${dialog.period && html`<${PeriodDialog} isOff=${after === null} change=${change} onClose=${close} />`}
+    ${dialog.hold && html`<${HoldDialog} change=${change} onClose=${close} />`}
   </section>`;
 }
 
@@ -73,20 +55,37 @@ function PendingChanges({ status }) {
   });
 }
 
-/**
- * @param {{ title: string, label: string, hint: string, seconds: number, save: (seconds: number) => Promise<void>,
- *   onClose: () => void }} props
- */
-const HoursDialog = ({ title, label, hint, seconds, save, onClose }) =>
-  html`<${FormDialog}
-    title=${title}
-    button="Save"
-    save=${(/** @type {FormData} */ form) => save(Math.round(Number(form.get("hours")) * HOUR_S))}
-    onClose=${onClose}
-  >
-    <label>
-      ${label}
-      <input name="hours" type="number" min="0" max=${YEAR_HOURS} step="any" required autofocus defaultValue=${seconds / HOUR_S} />
-    </label>
-    <p class="hint">${hint}</p>
-  <//>`;
+/** @typedef {{ change: (path: string, body: object) => Promise<void>, onClose: () => void }} DialogProps */
+
+/** @param {unknown} hours */
+const secondsIn = (hours) => Math.round(Number(hours) * HOUR_S);
+
+/** @param {{ label: string, hint: string }} props And the attributes of the field. */
+const Hours = ({ label, hint, ...input }) => html`
+  <label>${label} <input ...${input} type="number" min="0" max=${YEAR_HOURS} step="any" required autofocus /></label>
+  <p class="hint">${hint}</p>
+`;
+
+/** @param {DialogProps & { isOff: boolean }} props */
+const PeriodDialog = ({ isOff, change, onClose }) => html`<${Form}
+  title="Automatic re-replication"
+  button=${isOff ? "Turn on" : "Save"}
+  isNew=${isOff}
+  read=${async () => (await admin("GET", "/v1/status")).healing?.after_s ?? 0}
+  fields=${(/** @type {number} */ seconds) => ({ hours: `${seconds / HOUR_S || 24}` })}
+  build=${(/** @type {Draft} */ { values }) => ({ after_s: secondsIn(values.hours) || null })}
+  save=${(/** @type {object} */ request) => change("/v1/layout/healing", request)}
+  onClose=${onClose}
+>
+  ${(/** @type {Draft} */ { field }) => html`<${Hours} ...${field("hours")} label="Hours offline" hint="The data of a node that is offline for this time is copied to the other nodes. 0 turns this off." />`}
+<//>`;
+
+/** @param {DialogProps} props */
+const HoldDialog = ({ change, onClose }) => html`<${FormDialog}
+  title="Hold automatic re-replication"
+  button="Save"
+  save=${(/** @type {FormData} */ form) => change("/v1/layout/hold", { duration_s: secondsIn(form.get("hours")) })}
+  onClose=${onClose}
+>
+  <${Hours} name="hours" defaultValue="72" label="Hours from now" hint="No node is left out or readmitted automatically during the hold. 0 ends it." />
+<//>`;

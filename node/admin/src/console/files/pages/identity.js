@@ -14,7 +14,7 @@ import { Roles } from "./roles.js";
  * @typedef {{ name: string, policies: string[], keys: string[] }} Group
  * @typedef {{ policies: Policy[], groups: Group[], keys: import("./keys.js").Key[], roles: import("./roles.js").Role[],
  *   providers: import("./providers.js").Provider[] }} Directory
- * @typedef {{ directory: Directory, query: URLSearchParams,
+ * @typedef {{ me: import("../main.js").Me, directory: Directory, query: URLSearchParams,
  *   change: (method: string, path: string, json?: unknown) => Promise<any> }} TabProps `change` calls the admin API, and then
  *   reloads the directory.
  */
@@ -37,7 +37,7 @@ async function loadDirectory() {
 }
 
 /** @param {import("../main.js").PageProps} props */
-export function Identity({ path, query }) {
+export function Identity({ me, path, query }) {
   const { value: directory, error, reload } = useLoad(loadDirectory, []);
   const tab = TABS.find(({ name }) => name === path[1]) ?? TABS[0];
   /** @type {TabProps["change"]} */
@@ -53,6 +53,6 @@ export function Identity({ path, query }) {
     </nav>
     <${Problem} error=${error} />
     ${warnings.map((text) => html`<p key=${text} class="notice warning" role="alert">${sentence(text)}</p>`)}
-    ${directory && html`<${tab?.view} directory=${directory} query=${query} change=${change} />`}
+    ${directory && html`<${tab?.view} me=${me} directory=${directory} query=${query} change=${change} />`}
   `;
 }

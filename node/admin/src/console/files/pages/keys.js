@@ -1,17 +1,26 @@
 // All access keys.
 
-import { admin } from "../session.js";
+import { Form } from "../form.js";
+import { admin, keep, now, signOut, who } from "../session.js";
 import { bytes, count, date, parseBytes } from "../text.js";
 import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { useState } from "../vendor/hooks.mjs";
 import { NameList } from "./entities.js";
-import { AttachDialog } from "./groups.js";
-import { DisableDialog, describeAccess, SecretDialog, Who } from "./sharing.js";
+import { describeAccess } from "./exposure.js";
+import { AttachDialog, KeyWarnings } from "./groups.js";
+import { confirmLockout, ProviderWarning } from "./lockout.js";
+import { SecretDialog } from "./secret.js";
+import { DisableDialog, Who } from "./sharing.js";
 
 /** @typedef {{ id: string, name: string, created_ms: number, creates_buckets: boolean, operator?: boolean, ends_ms?: number,
  *   qualified_name?: string, parent?: string, suspended?: boolean, disabled?: boolean, role?: boolean, policies?: string[], groups?: string[],
  *   rate?: { requests?: number, bytes?: number } }} Key */
 
-/** @typedef {import("./sharing.js").Permission} Permission */
+/**
+ * @typedef {import("./sharing.js").Permission} Permission
+ * @typedef {import("../form.js").Draft} Draft
+ * @typedef {{ accessKey: Key, isOwn: boolean, save: (request: object) => Promise<unknown>, onClose: () => void }} SettingProps
+ */
 
 /** A key with more buckets shows them on request. */
 const BUCKETS_SHOWN = 5;
@@ -31,12 +40,63 @@ function limits({ rate = {} }) {
   return [requests, size].filter(Boolean).join(", ");
 }
 
-/** A limit as somebody wrote it; nothing for an empty field. @param {FormDataEntryValue | null} text */
+/** A limit as somebody wrote it; nothing for an empty field. @param {string} text */
 function limit(text) {
-  if (String(text).trim() === "") return null;
-  const value = parseBytes(String(text).replace(/\/s\s*$/, ""));
+  if (text.trim() === "") return null;
+  const value = parseBytes(text.replace(/\/s\s*$/, ""));
   if (value === null) throw new Error(`Enter a limit such as 1500 or 1.5 MB instead of ${text}.`);
   return value;
+}
+
+/** @param {number} endsMs */
+const describeExpiry = (endsMs) => `${date(endsMs)}${endsMs <= now() ? " (expired)" : ""}`;
+
+/** @param {SettingProps} props */
+function ExpiryDialog({ accessKey: { id, name }, isOwn, save, onClose }) {
+  const confirm = (/** @type {{ after_s: number | null }} */ { after_s: seconds }) =>
+    !(isOwn && seconds) || confirmLockout("You are signed in with this key, and cannot sign in once it has expired.");
+  const content = (/** @type {Draft} */ { stored, field }) => html`
+    <label>
+      Expires
+      <select ...${field("after")}>
+        ${stored.ends_ms && html`<option value="unchanged">${describeExpiry(stored.ends_ms)}</option>`}
+        ${ENDS.map(({ title, seconds }) => html`<option value=${seconds}>${title}</option>`)}
+      </select>
+    </label>
+    <p class="hint">Requests signed with an expired key are rejected.</p>
+  `;
+  return html`<${Form}
+    title=${html`Expiry of <${Name} text=${name || id} />`}
+    noun="expiry"
+    read=${async () => ({ ends_ms: (await admin("GET", `/v1/keys/${id}`)).ends_ms })}
+    fields=${(/** @type {Key} */ key) => ({ after: key.ends_ms ? "unchanged" : "" })}
+    build=${(/** @type {Draft} */ { values }) => ({ after_s: Number(values.after) || null })}
+    confirm=${confirm}
+    save=${save}
+    onClose=${onClose}
+  >${content}<//>`;
+}
+
+/** @param {SettingProps} props */
+function RateDialog({ accessKey: { id, name }, save, onClose }) {
+  const fields = (/** @type {NonNullable<Key["rate"]>} */ rate) => ({
+    requests: `${rate.requests ?? ""}`,
+    bytes: rate.bytes ? bytes(rate.bytes) : `${rate.bytes ?? ""}`,
+  });
+  const content = (/** @type {Draft} */ { field }) => html`
+    <label>Requests per second <input ...${field("requests")} inputmode="numeric" /></label>
+    <label>Bytes per second, such as 10 MiB <input ...${field("bytes")} /></label>
+    <p class="hint">Limits apply per node. Enter 0 for no limit, or leave a field empty to use the nodes’ default.</p>
+  `;
+  return html`<${Form}
+    title=${html`Rate limit of <${Name} text=${name || id} />`}
+    noun="rate limit"
+    read=${async () => (await admin("GET", `/v1/keys/${id}`)).rate ?? {}}
+    fields=${fields}
+    build=${(/** @type {Draft} */ { stored, changes }) => ({ ...stored, ...changes({ requests: limit, bytes: limit }) })}
+    save=${save}
+    onClose=${onClose}
+  >${content}<//>`;
 }
 
 /** The buckets that one key can use. @param {{ id: string, all: Permission[] }} props */
@@ -65,6 +125,7 @@ export function Keys({ me }) {
   const { value, error, reload } = useLoad(() => admin("GET", "/v1/keys"), []);
   const permissions = useLoad(() => admin("GET", "/v1/permissions"), []);
   const { isBusy, error: failed, act } = useAction();
+  const [warnings, setWarnings] = useState(/** @type {string[]} */ ([]));
   const call = async (/** @type {string} */ method, /** @type {string} */ path, /** @type {unknown} */ json) => {
     const answer = await admin(method, `/v1/keys${path}`, json);
     await reload();
@@ -78,6 +139,26 @@ export function Keys({ me }) {
     const rights = { creates_buckets: form.has("creates"), ...(form.has("operator") && { operator: true }) };
     open({ made: await call("POST", "", { name: String(form.get("name")).trim(), ...rights }) });
   };
+  const rotate = async () => {
+    const made = await admin("POST", `/v1/keys/${dialog.renew.id}/secret`, null);
+    const isOwn = made.id === who().key;
+    // The page keeps polling while the new secret is shown.
+    if (isOwn) keep({ ...who(), secret: made.secret });
+    open({ made, isOwn });
+  };
+  const attached = async () => {
+    const { id } = dialog.attach;
+    await Promise.all([reload(), permissions.reload()]);
+    // The policies are saved even if this fails, as it does for an operator who is now locked out.
+    setWarnings((await admin("GET", `/v1/keys/${id}`).catch(() => null))?.warnings ?? []);
+  };
+  /** @param {Key} key @param {string} route */
+  const setting = (key, route) => ({
+    accessKey: key,
+    isOwn: key.id === me.id,
+    save: (/** @type {object} */ request) => call("POST", `/${key.id}/${route}`, request),
+    onClose: close,
+  });
   /** @type {Key[]} */
   const keys = value ?? [];
   return html`
@@ -86,6 +167,7 @@ export function Keys({ me }) {
       <button type="button" class="primary" onClick=${() => open({ isNew: true })}>New key</button>
     </header>
     <${Problem} error=${failed ?? error ?? permissions.error} />
+    <${KeyWarnings} warnings=${warnings} />
     <div class="scroll"><table class="keys">
       <thead>
         <tr><th>Key</th><th>Buckets</th><th>Can create buckets</th><th>Created</th><th>Expires</th><th><span class="unseen">Actions</span></th></tr>
@@ -97,6 +179,7 @@ export function Keys({ me }) {
               <${Who} id=${key.id} name=${key.qualified_name ?? key.name} me=${me} />
               ${key.disabled && html` <span class="tag bad">disabled</span>`}
               ${key.suspended && !key.disabled && html` <span class="tag warning">suspended</span>`}
+              ${key.ends_ms && key.ends_ms <= now() && html` <span class="tag bad">expired</span>`}
               ${key.role && html` <span class="tag">role</span>`}
               ${key.operator && html` <span class="tag warning">operator</span>`}
               ${limits(key) && html` <span class="tag">${limits(key)}</span>`}
@@ -140,8 +223,8 @@ export function Keys({ me }) {
         <label><input type="checkbox" name="operator" /> Operator: can manage the cluster, all access keys and all buckets</label>
       <//>`
     }
-    ${dialog.attach && html`<${AttachDialog} accessKey=${dialog.attach} keys=${keys} onSaved=${() => reload().then(permissions.reload)} onClose=${close} />`}
-    ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} onClose=${close} />`}
+    ${dialog.attach && html`<${AttachDialog} me=${me} accessKey=${dialog.attach} keys=${keys} onSaved=${attached} onClose=${close} />`}
+    ${dialog.made && html`<${SecretDialog} me=${me} made=${dialog.made} onClose=${dialog.isOwn ? signOut : close} />`}
     ${
       dialog.disable &&
       html`<${DisableDialog}
@@ -152,43 +235,15 @@ export function Keys({ me }) {
         <p>The keys that it created as a bucket owner are disabled with it. The public access, websites and lifecycle rules of its buckets are not affected.</p>
       <//>`
     }
-    ${
-      dialog.end &&
-      html`<${FormDialog}
-        title=${html`Expiry of <${Name} text=${dialog.end.name || dialog.end.id} />`}
-        button="Save"
-        save=${(/** @type {FormData} */ form) =>
-          call("POST", `/${dialog.end.id}/end`, { after_s: Number(form.get("after")) || null })}
-        onClose=${close}
-      >
-        <label>Expires <select name="after">${ENDS.map(({ title, seconds }) => html`<option value=${seconds}>${title}</option>`)}</select></label>
-        <p class="hint">Requests signed with an expired key are rejected.</p>
-      <//>`
-    }
-    ${
-      dialog.limit &&
-      html`<${FormDialog}
-        title=${html`Rate limit of <${Name} text=${dialog.limit.name || dialog.limit.id} />`}
-        button="Save"
-        save=${(/** @type {FormData} */ form) =>
-          call("POST", `/${dialog.limit.id}/rate`, {
-            requests: limit(form.get("requests")),
-            bytes: limit(form.get("bytes")),
-          })}
-        onClose=${close}
-      >
-        <label>Requests per second <input name="requests" inputmode="numeric" value=${dialog.limit.rate?.requests} /></label>
-        <label>Bytes per second, such as 10 MiB <input name="bytes" value=${dialog.limit.rate?.bytes} /></label>
-        <p class="hint">Limits apply per node. Enter 0 for no limit, or leave a field empty to use the nodes’ default.</p>
-      <//>`
-    }
+    ${dialog.end && html`<${ExpiryDialog} ...${setting(dialog.end, "end")} />`}
+    ${dialog.limit && html`<${RateDialog} ...${setting(dialog.limit, "rate")} />`}
     ${
       dialog.renew &&
       html`<${FormDialog}
         title=${html`Rotate the secret of <${Name} text=${dialog.renew.name || dialog.renew.id} />?`}
         button="Rotate secret"
         isDanger=${true}
-        save=${async () => open({ made: await call("POST", `/${dialog.renew.id}/secret`, null) })}
+        save=${rotate}
         onClose=${close}
       >
         <p>The old secret and all presigned URLs signed with it stop working. The key keeps its buckets and permissions.</p>
@@ -205,6 +260,7 @@ export function Keys({ me }) {
         onClose=${close}
       >
         <p>Clients that use this key lose access.</p>
+        ${dialog.remove.role && html`<${ProviderWarning} role=${dialog.remove.name} />`}
       <//>`
     }
   `;

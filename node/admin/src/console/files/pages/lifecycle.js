@@ -1,33 +1,27 @@
 // The lifecycle rules of a bucket. The editor keeps the filters and actions that it has no field for.
 
-import { LIFECYCLE, serialize } from "../ruleset.js";
+import { confirmed } from "../confirm.js";
+import { Form } from "../form.js";
+import { LIFECYCLE, serialize, textElement, withChildren } from "../ruleset.js";
 import { inXml, listAll, parse, read } from "../s3.js";
 import { admin, now } from "../session.js";
 import { bytes, count, some } from "../text.js";
-import { Dialog, html, Name, Problem, useAction, useLoad } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { html, Name, Problem, useLoad } from "../ui.js";
 import { RuleList } from "./ruleset.js";
 
 /**
- * @typedef {import("../sign.js").Texts} Texts
+ * @typedef {import("../form.js").Draft} Draft
+ * @typedef {import("./buckets.js").BucketDetails["versioning"]} Versioning
  * @typedef {import("../main.js").MyBucket} MyBucket
  */
 
 const ACTIONS = /Expiration|Transition|AbortIncompleteMultipartUpload/;
-/** The place of each field of the editor in a rule. */
-const FIELDS = {
-  days: "Expiration > Days",
-  noncurrentDays: "NoncurrentVersionExpiration > NoncurrentDays",
-  retained: "NoncurrentVersionExpiration > NewerNoncurrentVersions",
-  markers: "ExpiredObjectDeleteMarker",
-  uploadDays: "DaysAfterInitiation",
-};
 /** The number of listing pages that the confirmation scans for expired objects. */
 const IMPACT_PAGES = 10;
 const DAY_MS = 86_400_000;
 
-/** @param {{ bucket: MyBucket, stored: import("../configuration.js").Document, isVersioned: boolean, isPaused: boolean }} props */
-export const Lifecycle = ({ bucket, stored, isVersioned, isPaused }) =>
+/** @param {{ bucket: MyBucket, stored: import("../configuration.js").Document, versioning: Versioning, isPaused: boolean }} props */
+export const Lifecycle = ({ bucket, stored, versioning, isPaused }) =>
   html`<${RuleList}
     stored=${stored}
     set=${LIFECYCLE}
@@ -35,7 +29,7 @@ export const Lifecycle = ({ bucket, stored, isVersioned, isPaused }) =>
     hint="Delete old objects, noncurrent versions and incomplete uploads automatically."
     summary=${Summary}
     editor=${Editor}
-    editorProps=${{ bucket, isVersioned }}
+    editorProps=${{ bucket, versioning }}
   >
     ${
       isPaused &&
@@ -46,8 +40,17 @@ export const Lifecycle = ({ bucket, stored, isVersioned, isPaused }) =>
     }
   <//>`;
 
-/** @param {Element | undefined} rule @returns {Texts} */
-const fieldsOf = (rule) => Object.fromEntries(Object.entries(FIELDS).map(([name, place]) => [name, read(rule, place)]));
+/** @param {Element | undefined} rule */
+const fieldsOf = (rule) => ({
+  id: read(rule, "ID"),
+  prefix: read(rule, "Prefix"),
+  days: read(rule, "Expiration > Days"),
+  markers: read(rule, "ExpiredObjectDeleteMarker") === "true",
+  noncurrentDays: read(rule, "NoncurrentVersionExpiration > NoncurrentDays"),
+  retained: read(rule, "NoncurrentVersionExpiration > NewerNoncurrentVersions"),
+  uploadDays: read(rule, "DaysAfterInitiation"),
+  enabled: read(rule, "Status") !== "Disabled",
+});
 
 /** The objects that a rule applies to, in words. @param {Element} rule */
 function describeFilter(rule) {
@@ -99,48 +102,54 @@ const Summary = ({ rule }) => html`
   <div class="hint"><${Name} text=${`${describeFilter(rule)}: ${describeActions(rule).join("; ")}.`} /></div>
 `;
 
-/** The XML content of each action that has fields; empty if the action is not wanted. @param {Texts} fields */
-function actionsOf({ days, noncurrentDays, retained, markers, uploadDays }) {
-  const number = (/** @type {string} */ name, value = "") => value && `<${name}>${Number(value)}</${name}>`;
-  const expiredMarkers = markers === "true" ? "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>" : "";
-  return /** @type {Texts} */ ({
-    // An expiration by days also removes expired delete markers, and S3 rejects a rule that has both.
-    Expiration: number("Days", days) || expiredMarkers,
-    NoncurrentVersionExpiration: number("NoncurrentDays", noncurrentDays) + number("NewerNoncurrentVersions", retained),
-    AbortIncompleteMultipartUpload: number("DaysAfterInitiation", uploadDays),
-  });
-}
-
-/** @param {FormData} form @param {Element | undefined} old */
-function buildRule(form, old) {
-  const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
+/** @param {Draft} draft @param {Element | undefined} old */
+function checkActions({ values: { days, markers, noncurrentDays, retained } }, old) {
   // An imported rule can have only a number of versions. In a new one, the days were probably forgotten.
   const hasOnlyCount = fieldsOf(old).retained && !fieldsOf(old).noncurrentDays;
-  if (text("retained") && !text("noncurrentDays") && !hasOnlyCount) {
+  if (retained && !noncurrentDays && !hasOnlyCount) {
     throw new Error("Enter the days for noncurrent versions as well, or clear the number of versions to keep.");
   }
-  if (read(old, "Expiration > Date") && text("markers") && !text("days")) {
-    throw new Error("This rule deletes objects from a fixed date on. Add a separate rule to remove delete markers.");
+  if (markers && (days || read(old, "Expiration > Date"))) {
+    throw new Error(
+      "A rule cannot both delete objects and remove delete markers. Add a separate rule for the markers.",
+    );
   }
-  const before = actionsOf(fieldsOf(old));
-  const after = actionsOf(Object.fromEntries(Object.keys(FIELDS).map((name) => [name, text(name)])));
-  const changed = Object.keys(after).filter((name) => after[name] !== before[name]);
-  const kept = [...(old?.children ?? [])].filter(
-    ({ localName }) => ACTIONS.test(localName) && !changed.includes(localName),
-  );
-  const actions = [
-    ...kept.map(serialize),
-    ...changed.map((name) => after[name] && `<${name}>${after[name]}</${name}>`),
-  ].join("");
-  if (!actions) throw new Error("Enter at least one action.");
+}
+
+/** @param {Draft} draft @param {Element | undefined} old */
+function buildRule(draft, old) {
+  checkActions(draft, old);
+  const { id, prefix, days, markers, noncurrentDays, retained, uploadDays, enabled } = draft.values;
+  const number = (/** @type {string} */ name, /** @type {string} */ text) =>
+    textElement(name, text && `${Number(text)}`);
   const conditions = [...(old?.querySelectorAll("Tag, ObjectSizeGreaterThan, ObjectSizeLessThan") ?? [])];
-  // A text field drops line breaks, which must not change the objects that the rule applies to.
-  const prefix = text("prefix") === read(old, "Prefix").replace(/[\r\n]/g, "") ? read(old, "Prefix") : text("prefix");
-  const all = `<Prefix>${inXml(prefix)}</Prefix>${conditions.map(serialize).join("")}`;
-  const filter = `<Filter>${conditions.length ? `<And>${all}</And>` : all}</Filter>`;
-  const status = form.has("enabled") ? "Enabled" : "Disabled";
-  const xml = `<Rule><ID>${inXml(text("id").trim())}</ID>${filter}<Status>${status}</Status>${actions}</Rule>`;
-  return { xml, rule: parse(xml).documentElement };
+  const filter = `<Prefix>${inXml(prefix)}</Prefix>${conditions.map(serialize).join("")}`;
+  /** The name of each child, its content, and the fields that it is made of. @type {[string, string, ...string[]][]} */
+  const children = [
+    ["ID", inXml(id.trim()), "id"],
+    ["Prefix", "", "prefix"],
+    ["Filter", conditions.length ? `<And>${filter}</And>` : filter, "prefix"],
+    ["Status", enabled ? "Enabled" : "Disabled", "enabled"],
+    [
+      "Expiration",
+      markers ? textElement("ExpiredObjectDeleteMarker", "true") : number("Days", days),
+      "days",
+      "markers",
+    ],
+    [
+      "NoncurrentVersionExpiration",
+      number("NoncurrentDays", noncurrentDays) + number("NewerNoncurrentVersions", retained),
+      "noncurrentDays",
+      "retained",
+    ],
+    ["AbortIncompleteMultipartUpload", number("DaysAfterInitiation", uploadDays), "uploadDays"],
+  ];
+  const changed = children.filter(([, , ...fields]) => !old || draft.isChanged(...fields));
+  const replacements = changed.map(([name, content]) => [name, content && `<${name}>${content}</${name}>`]);
+  const xml = withChildren(LIFECYCLE.rule, old, Object.fromEntries(replacements));
+  const hasAction = [...parse(xml).documentElement.children].some(({ localName }) => ACTIONS.test(localName));
+  if (!hasAction) throw new Error("Enter at least one action.");
+  return xml;
 }
 
 /** @param {Element} rule */
@@ -150,58 +159,42 @@ const deletesData = (rule) =>
     "Expiration > Days, Expiration > Date, NoncurrentVersionExpiration, AbortIncompleteMultipartUpload",
   );
 
-/** @param {import("./ruleset.js").EditorProps & { bucket: MyBucket, isVersioned: boolean }} props */
-function Editor({ bucket, rule, isVersioned, save, onClose }) {
-  const [draft, setDraft] = useState(/** @type {ReturnType<typeof buildRule> | null} */ (null));
-  const { isBusy, error, act } = useAction();
+/** @param {import("./ruleset.js").EditorProps & { bucket: MyBucket, versioning: Versioning }} props */
+function Editor({ bucket, rule, versioning, form }) {
   const stored = fieldsOf(rule);
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    void act(async () => {
-      const built = buildRule(form, rule);
-      if (deletesData(built.rule)) setDraft(built);
-      else await save(built.xml).then(onClose);
-    });
+  const confirm = (/** @type {string} */ xml) => {
+    const next = parse(xml).documentElement;
+    const body = html`<div class="part"><${Summary} rule=${next} /></div>
+      <${Impact} bucket=${bucket} rule=${next} versioning=${versioning} />`;
+    return (
+      !deletesData(next) || confirmed({ title: "Delete data automatically?", button: "Save and apply rule", body })
+    );
   };
-  const number = (/** @type {string} */ name, /** @type {string} */ label, placeholder = "never") =>
-    html`<label>${label} <input name=${name} type="number" min="1" placeholder=${placeholder} defaultValue=${stored[name]} /></label>`;
-  const title = draft ? "Delete data automatically?" : rule ? "Edit lifecycle rule" : "New lifecycle rule";
-  return html`<${Dialog} title=${title} onClose=${onClose}>
-    <form onSubmit=${submit} hidden=${draft !== null}>
-      <label>Rule name <input name="id" required autofocus maxlength="255" defaultValue=${read(rule, "ID")} /></label>
-      <label>Key prefix <input name="prefix" placeholder="all objects" spellcheck="false" defaultValue=${read(rule, "Prefix")} /></label>
+  const content = (/** @type {Draft} */ { field, checkbox }) => {
+    const number = (/** @type {string} */ name, /** @type {string} */ label, placeholder = "never") =>
+      html`<label>${label} <input ...${field(name)} type="number" min="1" placeholder=${placeholder} /></label>`;
+    return html`
+      <label>Rule name <input ...${field("id")} required=${!rule || stored.id !== ""} autofocus maxlength="255" /></label>
+      <label>Key prefix <input ...${field("prefix")} placeholder="all objects" spellcheck="false" /></label>
       ${number("days", "Days until objects are deleted", read(rule, "Expiration > Date").slice(0, 10) || "never")}
-      <div hidden=${!isVersioned && !stored.noncurrentDays && stored.markers !== "true"}>
+      <div hidden=${!versioning && !stored.noncurrentDays && !stored.markers}>
         ${number("noncurrentDays", "Days until noncurrent versions are deleted")}
         ${number("retained", "Number of newest noncurrent versions to keep", "none")}
-        <label><input type="checkbox" name="markers" value="true" defaultChecked=${stored.markers === "true"} />Remove delete markers that hide no version</label>
+        <label><input ...${checkbox("markers")} />Remove delete markers that hide no version</label>
       </div>
       ${number("uploadDays", "Days until incomplete uploads are aborted", "cluster default")}
-      <label><input type="checkbox" name="enabled" defaultChecked=${read(rule, "Status") !== "Disabled"} />Enabled</label>
+      <label><input ...${checkbox("enabled")} />Enabled</label>
       ${rule?.querySelector("Tag, ObjectSizeGreaterThan, ObjectSizeLessThan, StorageClass") && html`<p class="hint">The rule keeps its tag filters, size filters and transitions.</p>`}
-      <${Problem} error=${draft ? null : error} />
-      <footer>
-        <button type="button" onClick=${onClose}>Cancel</button>
-        <button class="primary" disabled=${isBusy}>Save</button>
-      </footer>
-    </form>
-    ${
-      draft &&
-      html`<div class="part"><${Summary} rule=${draft.rule} /></div>
-        <${Impact} bucket=${bucket} rule=${draft.rule} isVersioned=${isVersioned} />
-        <${Problem} error=${error} />
-        <footer>
-          <button type="button" ref=${focus} onClick=${() => act(async () => setDraft(null))}>Back</button>
-          <button type="button" class="danger" disabled=${isBusy} onClick=${() => act(() => save(draft.xml).then(onClose))}>
-            Save and apply rule
-          </button>
-        </footer>`
-    }
-  <//>`;
+    `;
+  };
+  return html`<${Form}
+    ...${form}
+    title=${rule ? "Edit lifecycle rule" : "New lifecycle rule"}
+    fields=${() => stored}
+    build=${(/** @type {Draft} */ draft) => buildRule(draft, rule)}
+    confirm=${confirm}
+  >${content}<//>`;
 }
-
-const focus = (/** @type {HTMLElement | null} */ element) => element?.focus();
 
 /** A page of the objects below a prefix. An operator without read access gets it from the admin API.
  * @param {MyBucket} bucket @param {string} prefix @param {string | null} cursor
@@ -237,16 +230,17 @@ async function countExpired(bucket, rule) {
   return found;
 }
 
-/** @param {{ bucket: MyBucket, rule: Element, isVersioned: boolean }} props */
-function Impact({ bucket, rule, isVersioned }) {
+/** @param {{ bucket: MyBucket, rule: Element, versioning: Versioning }} props */
+function Impact({ bucket, rule, versioning }) {
   const expires = rule.querySelector("Expiration > Days, Expiration > Date") !== null;
   const { value: found, error } = useLoad(async () => (expires ? countExpired(bucket, rule) : null), [rule]);
-  const isPermanent = !isVersioned || rule.querySelector("NoncurrentVersionExpiration");
+  const isPermanent = versioning !== "enabled" || rule.querySelector("NoncurrentVersionExpiration");
   const among = found && `${found.next ? "the first " : ""}${some(found.scanned, "object")}`;
   return html`
     <p class="notice warning">
       The rule also applies to existing data, starting within an hour.
       ${isPermanent ? html` Deleted data <strong>cannot be recovered</strong>.` : expires && " While versioning is enabled, expired objects become noncurrent versions."}
+      ${expires && versioning === "suspended" && " Versioning is suspended, so only versions that were written while it was enabled survive their expiry."}
     </p>
     <${Problem} error=${error} />
     <p role="status">

@@ -1,13 +1,15 @@
 // The retention and the legal hold of a version.
 
+import { Form, partOf } from "../form.js";
 import { bypassHeader, call, parse, pathOf, read } from "../s3.js";
 import { now } from "../session.js";
 import { exactDate, localInput, versionDate } from "../text.js";
-import { Checkbox, Dialog, html, Name, Problem, SaveButton, useAction, useLoad } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { Checkbox, Dialog, html, Name, Problem, useAction, useLoad } from "../ui.js";
+import { useMemo } from "../vendor/hooks.mjs";
 import { nullOn } from "../versions.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("../versions.js").Version} Version
  * @typedef {{ mode: string, until: Date }} Retention
  * @typedef {{ retention: Retention | null, isHeld: boolean }} Lock `retention` is null if it has expired.
@@ -44,10 +46,10 @@ export const Bypass = (props) => html`
   <p class="hint">Only the bucket owner and keys with the <code>s3:BypassGovernanceRetention</code> permission can bypass it.</p>
 `;
 
-/** The choice of a retention mode; the empty mode is no retention. @param {{ mode: string, onChange: (mode: string) => void }} props */
-export const ModeSelect = ({ mode, onChange }) => html`<label>
+/** The choice of a retention mode; the empty mode is no retention. @param {object} select Its attributes. */
+export const ModeSelect = (select) => html`<label>
   Retention mode
-  <select value=${mode} onChange=${(/** @type {any} */ { target }) => onChange(target.value)}>
+  <select ...${select}>
     <option value="">None</option>
     <option value="GOVERNANCE">Governance</option>
     <option value="COMPLIANCE">Compliance</option>
@@ -89,7 +91,11 @@ export function LockDialog({ bucket, version, canWrite, onClose }) {
       canWrite &&
       html`<section class="part">
           <h3>Retention</h3>
-          <${RetentionForm} retention=${lock.retention} save=${retain} />
+          <${RetentionForm} ...${partOf(
+            lock,
+            () => loadLock(bucket, version),
+            ({ retention }) => ({ retention }),
+          )} save=${retain} />
         </section>
         <section class="part">
           <h3>Legal hold</h3>
@@ -104,55 +110,58 @@ export function LockDialog({ bucket, version, canWrite, onClose }) {
   <//>`;
 }
 
-/** @param {{ retention: Retention | null, save: (next: Retention | null, bypasses: boolean) => Promise<void> }} props */
-function RetentionForm({ retention, save }) {
-  const [mode, setMode] = useState(retention?.mode ?? "");
-  const [until, setUntil] = useState(localInput(retention?.until ?? now() + DAY_MS));
-  const [bypasses, setBypasses] = useState(false);
-  const { isBusy, isDone, error, act } = useAction();
-  // The field has no milliseconds, and dropping them would shorten the retention.
-  const date =
-    retention && new Date(until).getTime() === new Date(localInput(retention.until)).getTime()
-      ? retention.until
-      : new Date(until);
-  const isChanged = mode !== (retention?.mode ?? "") || (mode !== "" && date !== retention?.until);
-  const needsBypass = retention?.mode === "GOVERNANCE" && (mode !== retention.mode || date < retention.until);
-  const isCompliance = retention?.mode === "COMPLIANCE";
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    void act(async () => {
-      await save(mode ? { mode, until: date } : null, needsBypass && bypasses);
-      setBypasses(false);
-    });
-  };
-  return html`<form onSubmit=${submit}>
+/** The field has no milliseconds, and dropping them from an unchanged date would shorten the retention.
+ * @param {Draft} draft @returns {Retention | null}
+ */
+function buildRetention({ stored: { retention }, values: { mode, until } }) {
+  const isSameDate = retention && Date.parse(until) === Date.parse(localInput(retention.until));
+  return mode ? { mode, until: isSameDate ? retention.until : new Date(until) } : null;
+}
+
+/** @param {Draft} draft */
+function needsBypass(draft) {
+  const { retention } = draft.stored;
+  const next = buildRetention(draft);
+  return retention?.mode === "GOVERNANCE" && (next?.mode !== "GOVERNANCE" || next.until < retention.until);
+}
+
+/** @param {Draft} draft */
+function Fields(draft) {
+  const { stored, values, field, set, isChanged } = draft;
+  const isCompliance = stored.retention?.mode === "COMPLIANCE";
+  return html`
+    ${isCompliance ? html`<p class="hint">Compliance retention can only be extended.</p>` : html`<${ModeSelect} ...${field("mode")} />`}
     ${
-      isCompliance
-        ? html`<p class="hint">Compliance retention can only be extended.</p>`
-        : html`<${ModeSelect} mode=${mode} onChange=${setMode} />`
-    }
-    ${
-      mode &&
+      values.mode &&
       html`<label>
         Retain until (local time)
-        <input
-          type="datetime-local"
-          step="1"
-          required
-          min=${isCompliance ? localInput(retention.until) : null}
-          max="9999-12-30T00:00"
-          value=${until}
-          onInput=${(/** @type {any} */ { target }) => setUntil(target.value)}
-        />
+        <input type="datetime-local" step="1" required min=${isCompliance ? localInput(stored.retention.until) : null} max="9999-12-30T00:00" ...${field("until")} />
       </label>`
     }
-    ${isChanged && mode === "COMPLIANCE" && html`<${ComplianceWarning} subject="this version" />`}
+    ${isChanged("mode", "until") && values.mode === "COMPLIANCE" && html`<${ComplianceWarning} subject="this version" />`}
     ${
-      needsBypass &&
+      needsBypass(draft) &&
       html`<p>To shorten or remove this retention, or to change its mode, you must bypass it.</p>
-        <${Bypass} checked=${bypasses} onChange=${setBypasses} />`
+        <${Bypass} checked=${values.bypasses} onChange=${(/** @type {boolean} */ bypasses) => set({ bypasses })} />`
     }
-    <${Problem} error=${error} />
-    <${SaveButton} label="Save retention" isBusy=${isBusy || !isChanged || (needsBypass && !bypasses)} isDone=${isDone && !isChanged} />
-  </form>`;
+  `;
+}
+
+/** @param {{ save: (next: Retention | null, bypasses: boolean) => Promise<void> }} props And `stored` and `read`. */
+function RetentionForm({ save, ...item }) {
+  const tomorrow = useMemo(() => now() + DAY_MS, []);
+  const fields = (/** @type {Pick<Lock, "retention">} */ { retention }) => ({
+    mode: retention?.mode ?? "",
+    until: localInput(retention?.until ?? tomorrow),
+    bypasses: false,
+  });
+  return html`<${Form}
+    ...${item}
+    noun="retention"
+    button="Save retention"
+    fields=${fields}
+    canSave=${(/** @type {Draft} */ draft) => draft.isChanged("mode", "until") && (draft.values.bypasses || !needsBypass(draft))}
+    build=${buildRetention}
+    save=${(/** @type {Retention | null} */ next, /** @type {Draft} */ draft) => save(next, needsBypass(draft))}
+  >${Fields}<//>`;
 }

@@ -111,7 +111,7 @@ function PublicUrl({ me, bucket, item }) {
   return (
     value &&
     html`<${Copyable} label="Public URL" text=${endpointOf(me) + pathOf(bucket, item.key)} />
-      <p class="hint">This object is public, so this URL needs no signature and does not expire.</p>`
+      <p class="hint">This browser can read the object without a signature, and this URL does not expire. A bucket policy can still limit it to some networks, or require TLS.</p>`
   );
 }
 

@@ -1,12 +1,15 @@
 // Identity policies, which apply to the keys, roles and groups that they are attached to.
 
+import { Form } from "../form.js";
 import { admin } from "../session.js";
-import { formatJson, literalPattern, sentence } from "../text.js";
-import { FormDialog, html, Name, Problem, useDialog, useLoad } from "../ui.js";
+import { folderPattern, formatJson, sentence } from "../text.js";
+import { html, Name, Problem, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
-import { EntityTable, editTitle, keyNames, NameField, NameList, pathOf, RemoveDialog, unusedName } from "./entities.js";
+import { EntityTable, entityForm, keyNames, NameField, NameList, pathOf, RemoveDialog } from "./entities.js";
+import { confirmDenial, hasDenial, ownGroups } from "./lockout.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("./identity.js").Policy} Policy
  * @typedef {object[] | ((bucket: string, prefix: string) => object[])} Example Statements, which can depend on the user's choice.
  */
@@ -36,9 +39,6 @@ const EXAMPLES = {
   "A folder for each key or user": (bucket, prefix) => access([...READ, ...WRITE], bucket, prefix + HOME),
 };
 
-/** Without the slash, `photos` would also match `photos-private/`. @param {string} folder */
-const prefixOf = (folder) => literalPattern(folder && !folder.endsWith("/") ? `${folder}/` : folder);
-
 /** Indents a policy. The editor shows other text as it is, so that it can be repaired. @param {string} text */
 export function indented(text) {
   try {
@@ -52,16 +52,16 @@ export function indented(text) {
 export const policyText = (Statement) => JSON.stringify({ Version: "2012-10-17", Statement }, null, 2);
 
 /** A text area for a policy, with examples that replace its content until the user edits it.
- * @param {{ label: string, initial: string, examples: Record<string, Example>, rows: number }} props
+ * @param {{ label: string, draft: Draft, name: string, examples: Record<string, Example>, rows: number }} props
  */
-export function PolicyField({ label, initial, examples, rows }) {
-  const [text, setText] = useState(() => indented(initial));
+export function PolicyField({ label, draft, name, examples, rows }) {
+  const setText = (/** @type {string} */ text) => draft.set({ [name]: text });
   const [choice, setChoice] = useState({ title: "", bucket: "", folder: "" });
   const choose = (/** @type {Partial<typeof choice>} */ change) => {
     const { title, bucket, folder } = { ...choice, ...change };
     setChoice({ title, bucket, folder });
     const example = examples[title];
-    if (typeof example === "function") setText(bucket ? policyText(example(bucket, prefixOf(folder))) : "");
+    if (typeof example === "function") setText(bucket ? policyText(example(bucket, folderPattern(folder))) : "");
     else if (example) setText(policyText(example));
   };
   const edit = (/** @type {any} */ { target }) => {
@@ -70,7 +70,7 @@ export function PolicyField({ label, initial, examples, rows }) {
   };
   return html`
     ${
-      !initial &&
+      !draft.stored &&
       html`<label>
         Start from an example
         <select value=${choice.title} onChange=${(/** @type {any} */ { target }) => choose({ title: target.value })}>
@@ -82,7 +82,7 @@ export function PolicyField({ label, initial, examples, rows }) {
     ${typeof examples[choice.title] === "function" && html`<${ScopeFields} ...${choice} onChange=${choose} />`}
     <label>
       ${label}
-      <textarea name="document" required rows=${rows} spellcheck="false" value=${text} onInput=${edit}></textarea>
+      <textarea ...${draft.field(name)} required rows=${rows} spellcheck="false" onInput=${edit}></textarea>
     </label>
   `;
 }
@@ -108,7 +108,8 @@ function ScopeFields({ bucket, folder, onChange }) {
 }
 
 /** @param {import("./identity.js").TabProps} props */
-export function Policies({ directory: { policies, keys }, change }) {
+export function Policies({ me, directory, change }) {
+  const { policies, keys } = directory;
   const { dialog, open, close } = useDialog();
   const row = (/** @type {Policy} */ policy) => ({
     name: policy.name,
@@ -120,11 +121,30 @@ export function Policies({ directory: { policies, keys }, change }) {
     ],
     actions: { Edit: () => open({ isEditing: true, policy }), Delete: () => open({ remove: policy.name }) },
   });
-  const save = async (/** @type {FormData} */ form) => {
-    const name = dialog.policy?.name ?? unusedName(form, policies);
-    // The text is sent as typed, so that the positions in the parser's errors match the editor. Forms turn line breaks into CRLF.
-    await change("POST", pathOf("policies", name), { document: String(form.get("document")).replaceAll("\r\n", "\n") });
+  // The text is sent as typed, so that the positions in the parser's errors match the editor.
+  const save = (/** @type {string} */ document, /** @type {Draft} */ { values }) =>
+    change("POST", pathOf("policies", dialog.policy?.name ?? values.name.trim()), { document });
+  const confirm = (/** @type {string} */ document) => {
+    const groups = ownGroups(me, directory).filter((name) => dialog.policy?.groups.includes(name));
+    const isOwn = dialog.policy?.keys.includes(me.id) || groups.length > 0;
+    return !(isOwn && hasDenial(document)) || confirmDenial();
   };
+  const remove = async () => {
+    const path = pathOf("policies", dialog.remove);
+    /** @type {Policy} */
+    const policy = await admin("GET", path);
+    const users = [...keyNames(policy.keys, keys), ...policy.groups];
+    if (users.length > 0) {
+      throw new Error(
+        `The policy is attached to ${users.join(", ")}. Detach it first, with “Policies…” under Access keys, or with “Edit…” under Groups or Roles.`,
+      );
+    }
+    await change("DELETE", path);
+  };
+  const content = (/** @type {Draft} */ draft) => html`
+    ${!draft.stored && html`<${NameField} draft=${draft} />`}
+    <${PolicyField} label="Document, in the JSON format of AWS" draft=${draft} name="document" examples=${EXAMPLES} rows="14" />
+  `;
   return html`
     <${EntityTable}
       intro="A policy allows or denies actions. Attach it to access keys, roles or groups."
@@ -135,14 +155,19 @@ export function Policies({ directory: { policies, keys }, change }) {
     />
     ${
       dialog.isEditing &&
-      html`<${FormDialog} title=${editTitle("policy", dialog.policy)} button="Save" isWide=${true} save=${save} onClose=${close}>
-        ${!dialog.policy && html`<${NameField} />`}
-        <${PolicyField} label="Document, in the JSON format of AWS" initial=${dialog.policy?.document ?? ""} examples=${EXAMPLES} rows="14" />
-      <//>`
+      html`<${Form}
+        ...${entityForm("policies", "policy", dialog.policy?.name, ({ document }) => document)}
+        isWide=${true}
+        fields=${(/** @type {string | null} */ document) => ({ name: "", document: indented(document ?? "") })}
+        build=${(/** @type {Draft} */ { values }) => values.document}
+        confirm=${confirm}
+        save=${save}
+        onClose=${close}
+      >${content}<//>`
     }
     ${
       dialog.remove &&
-      html`<${RemoveDialog} noun="policy" name=${dialog.remove} save=${() => change("DELETE", pathOf("policies", dialog.remove))} onClose=${close}>
+      html`<${RemoveDialog} noun="policy" name=${dialog.remove} save=${remove} onClose=${close}>
         A policy can be deleted only if it is not attached to any key, role or group.
       <//>`
     }

@@ -1,11 +1,12 @@
 // OpenID Connect providers, for workloads and for single sign-on.
 
+import { Form } from "../form.js";
 import { admin } from "../session.js";
 import { consoleUrl } from "../sso.js";
 import { date, sentence, some } from "../text.js";
-import { Dialog, FormDialog, html, Name, Problem, useAction, useDialog } from "../ui.js";
+import { Dialog, html, Name, Problem, useAction, useDialog } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
-import { EntityTable, editTitle, NameField, NameList, pathOf, RemoveDialog, textOf } from "./entities.js";
+import { EntityTable, entityForm, NameField, NameList, pathOf, RemoveDialog, textOf } from "./entities.js";
 
 /**
  * @typedef {{ issuer: string, audiences?: string[], ca?: string, keys?: object, keys_url?: string, claims?: string[],
@@ -14,6 +15,7 @@ import { EntityTable, editTitle, NameField, NameList, pathOf, RemoveDialog, text
  * @typedef {{ name: string, arn: string, settings: Settings, has_client_secret: boolean, has_bearer_token: boolean,
  *   key_ids: string[], keys_fetched_ms?: number, warning?: string }} Provider
  * @typedef {{ accepted: boolean, checks: { name: string, passed: boolean, detail: string }[], claims?: object, groups: string[] }} Report
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("./roles.js").Role} Role
  */
 
@@ -35,16 +37,13 @@ export function Providers({ directory: { providers, roles }, change }) {
       Delete: () => open({ remove: provider.name }),
     },
   });
-  const save = async (/** @type {FormData} */ form) => {
-    const request = {
-      settings: settingsOf(form),
-      client_secret: secretOf(form, "client_secret"),
-      bearer_token: secretOf(form, "bearer_token"),
-    };
+  const save = async (/** @type {object} */ request) => {
     setWarning("");
-    const saved = dialog.provider
-      ? await change("POST", pathOf("providers", dialog.provider.name), request)
-      : await change("POST", "/v1/providers", { name: textOf(form, "name"), ...request });
+    const saved = await change(
+      "POST",
+      dialog.provider ? pathOf("providers", dialog.provider.name) : "/v1/providers",
+      request,
+    );
     setWarning(saved.warning ?? "");
   };
   return html`
@@ -58,9 +57,14 @@ export function Providers({ directory: { providers, roles }, change }) {
     />
     ${
       dialog.isEditing &&
-      html`<${FormDialog} title=${editTitle("provider", dialog.provider)} button="Save" isWide=${true} save=${save} onClose=${close}>
-        <${Fields} provider=${dialog.provider} roles=${roles} />
-      <//>`
+      html`<${Form}
+        ...${entityForm("providers", "provider", dialog.provider?.name, editablePart)}
+        isWide=${true}
+        fields=${fieldsOf}
+        build=${build}
+        save=${save}
+        onClose=${close}
+      >${(/** @type {Draft} */ draft) => html`<${Fields} draft=${draft} roles=${roles} />`}<//>`
     }
     ${dialog.test && html`<${TestDialog} name=${dialog.test} roles=${roles} onClose=${close} />`}
     ${
@@ -77,9 +81,6 @@ function SigningKeys({ provider: { key_ids: ids, keys_fetched_ms: fetchedMs } })
   if (!ids.length) return html`<span class="tag warning">none</span>`;
   return html`${some(ids.length, "key")}${fetchedMs && html` <span class="hint">fetched ${date(fetchedMs)}</span>`}`;
 }
-
-/** An empty field keeps the stored secret, and an empty string removes it. @param {FormData} form @param {string} field */
-const secretOf = (form, field) => textOf(form, field) || (form.has(`remove_${field}`) ? "" : undefined);
 
 /** Parses `VALUE=NAME`. A value can contain `=`, as the names in a directory service do.
  * @param {string} line @param {string} kind @returns {[string, string]}
@@ -110,78 +111,121 @@ function parseKeys(text) {
   }
 }
 
-/** @param {FormData} form @returns {Settings} */
-function settingsOf(form) {
-  const optional = (/** @type {string} */ field) => textOf(form, field).replaceAll("\r\n", "\n") || undefined;
-  const words = (/** @type {string} */ field) => textOf(form, field).match(/\S+/g) ?? [];
-  const lines = (/** @type {string} */ field) => textOf(form, field).match(/\S([^\r\n]*\S)?/g) ?? [];
-  const keys = optional("keys");
-  return {
-    issuer: textOf(form, "issuer"),
-    audiences: lines("audiences"),
-    ca: optional("ca"),
-    keys: keys && parseKeys(keys),
-    keys_url: optional("keys_url"),
-    claims: words("claims"),
-    groups_claim: optional("groups_claim"),
-    groups: parseGroups(lines("groups")),
-    roles: optional("roles") ? lines("roles").map((line) => parseMapping(line, "ROLE")) : undefined,
-    default_role: optional("default_role"),
-    client_id: optional("client_id"),
-    redirect_uris: optional("client_id") ? lines("redirect_uris") : [],
-    scopes: words("scopes"),
-  };
-}
+/** A provider without its signing keys, which the nodes refresh. @param {Provider} provider */
+const editablePart = ({ settings, has_client_secret, has_bearer_token }) => ({
+  settings,
+  has_client_secret,
+  has_bearer_token,
+});
 
-/** @param {{ label: string, name: string, value?: string, placeholder?: string }} props */
-const TextField = ({ label, value, ...input }) =>
-  html`<label>${label} <input ...${input} defaultValue=${value} spellcheck="false" autocapitalize="off" autocomplete="off" /></label>`;
-
-/** @param {{ label: string, name: string, value?: string, placeholder?: string }} props */
-const LinesField = ({ label, value, ...area }) =>
-  html`<label>${label} <textarea ...${area} rows="3" defaultValue=${value} spellcheck="false"></textarea></label>`;
-
-/** @param {{ label: string, name: string, isSet?: boolean }} props */
-const SecretField = ({ label, name, isSet }) => html`<div>
-  <label>${label} <input name=${name} type="password" autocomplete="new-password" placeholder=${isSet ? "unchanged" : "none"} /></label>
-  ${isSet && html`<label><input type="checkbox" name=${`remove_${name}`} /> Remove the ${label.toLowerCase()}</label>`}
-</div>`;
-
-/** @param {{ provider?: Provider, roles: Role[] }} props */
-function Fields({ provider, roles }) {
+/** @param {Provider | null} provider */
+function fieldsOf(provider) {
   const settings = provider?.settings ?? { issuer: "" };
   const mappings = Object.entries(settings.groups ?? {}).flatMap(([value, groups]) =>
     groups.map((group) => `${value}=${group}`),
   );
-  const redirectUris = settings.redirect_uris?.length ? settings.redirect_uris : [consoleUrl()];
+  return {
+    name: "",
+    issuer: settings.issuer,
+    audiences: settings.audiences?.join("\n") ?? "",
+    ca: settings.ca ?? "",
+    keys: settings.keys ? JSON.stringify(settings.keys) : "",
+    keys_url: settings.keys_url ?? "",
+    claims: settings.claims?.join(" ") ?? "",
+    groups_claim: settings.groups_claim ?? "",
+    groups: mappings.join("\n"),
+    roles: settings.roles?.map((pair) => pair.join("=")).join("\n") ?? "",
+    default_role: settings.default_role ?? "",
+    client_id: settings.client_id ?? "",
+    redirect_uris: settings.redirect_uris?.join("\n") || consoleUrl(),
+    scopes: settings.scopes?.join(" ") ?? "",
+    client_secret: "",
+    remove_client_secret: false,
+    bearer_token: "",
+    remove_bearer_token: false,
+  };
+}
+
+/** @param {Draft} draft */
+function build({ stored, values, changes, isChanged }) {
+  const optional = (/** @type {string} */ text) => text.trim() || undefined;
+  const words = (/** @type {string} */ text) => text.match(/\S+/g) ?? [];
+  /** @type {(text: string) => string[]} */
+  const lines = (text) => text.match(/\S([^\r\n]*\S)?/g) ?? [];
+  // An empty field keeps the stored secret, and an empty string removes it.
+  const secret = (/** @type {string} */ name) => optional(values[name]) ?? (values[`remove_${name}`] ? "" : undefined);
+  const settings = {
+    ...stored?.settings,
+    ...changes({
+      issuer: optional,
+      audiences: lines,
+      ca: optional,
+      keys: (text) => optional(text) && parseKeys(text),
+      keys_url: optional,
+      claims: words,
+      groups_claim: optional,
+      groups: (text) => parseGroups(lines(text)),
+      roles: (text) => lines(text).map((line) => parseMapping(line, "ROLE")),
+      default_role: optional,
+      client_id: optional,
+      scopes: words,
+    }),
+  };
+  if (isChanged("client_id", "redirect_uris")) {
+    settings.redirect_uris = settings.client_id ? lines(values.redirect_uris) : [];
+  }
+  const secrets = { client_secret: secret("client_secret"), bearer_token: secret("bearer_token") };
+  return { ...changes({ name: optional }), settings, ...secrets };
+}
+
+/** @param {{ label: string, name: string, placeholder?: string }} props */
+const TextField = ({ label, ...input }) =>
+  html`<label>${label} <input ...${input} spellcheck="false" autocapitalize="off" autocomplete="off" /></label>`;
+
+/** @param {{ label: string, name: string, placeholder?: string }} props */
+const LinesField = ({ label, ...area }) =>
+  html`<label>${label} <textarea ...${area} rows="3" spellcheck="false"></textarea></label>`;
+
+/** @param {{ label: string, name: string, draft: Draft }} props */
+function SecretField({ label, name, draft }) {
+  const isSet = draft.stored?.[`has_${name}`];
+  return html`<div>
+    <label>${label} <input ...${draft.field(name)} type="password" autocomplete="new-password" placeholder=${isSet ? "unchanged" : "none"} /></label>
+    ${isSet && html`<label><input ...${draft.checkbox(`remove_${name}`)} /> Remove the ${label.toLowerCase()}</label>`}
+  </div>`;
+}
+
+/** @param {{ draft: Draft, roles: Role[] }} props */
+function Fields({ draft, roles }) {
+  const { stored: provider, field } = draft;
   return html`
-    ${!provider && html`<${NameField} />`}
-    <${TextField} label=${provider ? "Issuer URL (cannot be changed)" : "Issuer URL"} name="issuer" value=${settings.issuer} required readonly=${Boolean(provider)} placeholder="https://auth.example.org" />
+    ${!provider && html`<${NameField} draft=${draft} />`}
+    <${TextField} label=${provider ? "Issuer URL (cannot be changed)" : "Issuer URL"} ...${field("issuer")} required readonly=${Boolean(provider)} placeholder="https://auth.example.org" />
     <div class="columns">
-      <${TextField} label="Default role" name="default_role" value=${settings.default_role} list="roles" placeholder="none" />
-      <${TextField} label="Claim with the user’s groups" name="groups_claim" value=${settings.groups_claim} placeholder="groups" />
+      <${TextField} label="Default role" ...${field("default_role")} list="roles" placeholder="none" />
+      <${TextField} label="Claim with the user’s groups" ...${field("groups_claim")} placeholder="groups" />
     </div>
     <datalist id="roles">${roles.map(({ name }) => html`<option key=${name} value=${name} />`)}</datalist>
-    <${LinesField} label="Group mapping, one VALUE=GROUP per line" name="groups" value=${mappings.join("\n")} placeholder="staff=editors" />
-    <${LinesField} label="Role mapping, one VALUE=ROLE per line" name="roles" value=${settings.roles?.map((pair) => pair.join("=")).join("\n")} placeholder="it=admins" />
+    <${LinesField} label="Group mapping, one VALUE=GROUP per line" ...${field("groups")} placeholder="staff=editors" />
+    <${LinesField} label="Role mapping, one VALUE=ROLE per line" ...${field("roles")} placeholder="it=admins" />
     <h3 class="part">Console sign-in</h3>
     <p class="hint">The sign-in page offers this provider if it has a client ID. Users get their first mapped role, or else the default role.</p>
     <div class="columns">
-      <${TextField} label="Client ID" name="client_id" value=${settings.client_id} />
-      <${SecretField} label="Client secret" name="client_secret" isSet=${provider?.has_client_secret} />
+      <${TextField} label="Client ID" ...${field("client_id")} />
+      <${SecretField} label="Client secret" name="client_secret" draft=${draft} />
     </div>
-    <${LinesField} label="Redirect URIs, one per line" name="redirect_uris" value=${redirectUris.join("\n")} />
-    <${TextField} label="Scopes" name="scopes" value=${settings.scopes?.join(" ")} placeholder="openid profile email" />
-    <details class="part" open=${Boolean(settings.audiences?.length)}>
+    <${LinesField} label="Redirect URIs, one per line" ...${field("redirect_uris")} />
+    <${TextField} label="Scopes" ...${field("scopes")} placeholder="openid profile email" />
+    <details class="part" open=${Boolean(provider?.settings.audiences?.length)}>
       <summary>Workloads, claims and signing keys</summary>
-      <${LinesField} label="Audiences of workload tokens, one per line" name="audiences" value=${settings.audiences?.join("\n")} />
-      <${TextField} label="Additional claims for policies" name="claims" value=${settings.claims?.join(" ")} placeholder="email preferred_username" />
-      <${LinesField} label="Certificate authority, in PEM format" name="ca" value=${settings.ca} placeholder="those of the system" />
+      <${LinesField} label="Audiences of workload tokens, one per line" ...${field("audiences")} />
+      <${TextField} label="Additional claims for policies" ...${field("claims")} placeholder="email preferred_username" />
+      <${LinesField} label="Certificate authority, in PEM format" ...${field("ca")} placeholder="those of the system" />
       <div class="columns">
-        <${TextField} label="URL of the signing keys" name="keys_url" value=${settings.keys_url} placeholder="from discovery" />
-        <${SecretField} label="Bearer token for discovery" name="bearer_token" isSet=${provider?.has_bearer_token} />
+        <${TextField} label="URL of the signing keys" ...${field("keys_url")} placeholder="from discovery" />
+        <${SecretField} label="Bearer token for discovery" name="bearer_token" draft=${draft} />
       </div>
-      <${LinesField} label="Fixed signing keys, as a JWK set" name="keys" value=${settings.keys && JSON.stringify(settings.keys)} placeholder="fetched from the provider" />
+      <${LinesField} label="Fixed signing keys, as a JWK set" ...${field("keys")} placeholder="fetched from the provider" />
     </details>
   `;
 }

@@ -1,23 +1,16 @@
 // Roles: identities without a secret, which keys and the users of providers assume for a limited time.
 
+import { Form } from "../form.js";
 import { duration } from "../text.js";
 import { Copyable, FormDialog, html, Name, useDialog } from "../ui.js";
-import {
-  Choices,
-  EntityTable,
-  editTitle,
-  NameField,
-  NameList,
-  pathOf,
-  RemoveDialog,
-  selectionOf,
-  textOf,
-} from "./entities.js";
-import { PolicyField } from "./policies.js";
+import { Choices, EntityTable, entityForm, NameField, NameList, pathOf, RemoveDialog } from "./entities.js";
+import { confirmDenial, confirmLockout, includesDenial, ProviderWarning } from "./lockout.js";
+import { indented, PolicyField } from "./policies.js";
 
 /**
  * @typedef {{ name: string, id: string, arn: string, trust_policy: string, max_duration_s: number, creates_buckets: boolean,
  *   operator: boolean, policies: string[], groups: string[], warnings?: string[] }} Role
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {import("./identity.js").Directory} Directory
  */
 
@@ -37,7 +30,7 @@ function trustExamples(providers) {
 }
 
 /** @param {import("./identity.js").TabProps} props */
-export function Roles({ directory, change }) {
+export function Roles({ me, directory, change }) {
   const { dialog, open, close } = useDialog();
   const row = (/** @type {Role} */ role) => ({
     name: role.name,
@@ -61,7 +54,7 @@ export function Roles({ directory, change }) {
       rows=${directory.roles.map(row)}
       onNew=${() => open({ isEditing: true })}
     />
-    ${dialog.isEditing && html`<${RoleDialog} role=${dialog.role} directory=${directory} change=${change} onClose=${close} />`}
+    ${dialog.isEditing && html`<${RoleDialog} me=${me} role=${dialog.role} directory=${directory} change=${change} onClose=${close} />`}
     ${
       dialog.revoke &&
       html`<${FormDialog}
@@ -76,40 +69,65 @@ export function Roles({ directory, change }) {
     }
     ${
       dialog.remove &&
-      html`<${RemoveDialog} noun="role" name=${dialog.remove} save=${() => change("DELETE", pathOf("roles", dialog.remove))} onClose=${close}>
+      html`<${RemoveDialog} noun="role" name=${dialog.remove} save=${() => change("DELETE", pathOf("roles", dialog.remove))} warning=${html`<${ProviderWarning} role=${dialog.remove} />`} onClose=${close}>
         All sessions of this role stop working.
       <//>`
     }
   `;
 }
 
-/** @param {{ role?: Role, directory: Directory, change: import("./identity.js").TabProps["change"], onClose: () => void }} props */
-function RoleDialog({ role, directory: { policies, groups, providers }, change, onClose }) {
-  const save = (/** @type {FormData} */ form) => {
-    const settings = {
-      trust_policy: String(form.get("document")).replaceAll("\r\n", "\n"),
-      max_duration_s: Math.round(Number(form.get("hours")) * HOUR_SECONDS),
-      creates_buckets: form.has("creates"),
-      operator: form.has("operator"),
-      policies: selectionOf(form, "policies"),
-      groups: selectionOf(form, "groups"),
-    };
-    return role
-      ? change("POST", pathOf("roles", role.name), settings)
-      : change("POST", "/v1/roles", { name: textOf(form, "name"), ...settings });
+/** @param {Role | null} role */
+const fieldsOf = (role) => ({
+  name: "",
+  trust_policy: indented(role?.trust_policy ?? ""),
+  max_duration_s: `${(role?.max_duration_s ?? HOUR_SECONDS) / HOUR_SECONDS}`,
+  creates_buckets: role?.creates_buckets ?? false,
+  operator: role?.operator ?? false,
+  policies: role?.policies ?? [],
+  groups: role?.groups ?? [],
+});
+
+/** @param {Draft} draft */
+const build = ({ changes }) =>
+  changes({
+    name: (text) => text.trim(),
+    trust_policy: String,
+    max_duration_s: (hours) => Math.round(Number(hours) * HOUR_SECONDS),
+    creates_buckets: Boolean,
+    operator: Boolean,
+    policies: Array.from,
+    groups: Array.from,
+  });
+
+/** @param {Pick<import("./identity.js").TabProps, "me" | "directory" | "change"> & { role?: Role, onClose: () => void }} props */
+function RoleDialog({ me, role, directory, change, onClose }) {
+  const confirm = (/** @type {Partial<Role>} */ { operator, policies = [], groups }) => {
+    if (role?.id !== me.id) return true;
+    if (operator === false)
+      return confirmLockout("You are signed in with this role, which would no longer be an operator.");
+    return !includesDenial(directory, policies, groups) || confirmDenial();
   };
-  return html`<${FormDialog} title=${editTitle("role", role)} button="Save" isWide=${true} save=${save} onClose=${onClose}>
-    ${role ? html`<${Copyable} label="ARN" text=${role.arn} />` : html`<${NameField} />`}
-    <${PolicyField} label="Trust policy" initial=${role?.trust_policy ?? ""} examples=${trustExamples(providers)} rows="8" />
+  const content = (/** @type {Draft} */ draft) => html`
+    ${role ? html`<${Copyable} label="ARN" text=${role.arn} />` : html`<${NameField} draft=${draft} />`}
+    <${PolicyField} label="Trust policy" draft=${draft} name="trust_policy" examples=${trustExamples(directory.providers)} rows="8" />
     <div class="columns">
-      <${Choices} legend="Policies" field="policies" items=${policies} selected=${role?.policies} />
-      <${Choices} legend="Groups" field="groups" items=${groups} selected=${role?.groups} />
+      <${Choices} legend="Policies" field="policies" items=${directory.policies} draft=${draft} />
+      <${Choices} legend="Groups" field="groups" items=${directory.groups} draft=${draft} />
     </div>
     <label>
       Longest session, in hours
-      <input name="hours" type="number" required min="0.25" max="12" step="any" defaultValue=${(role?.max_duration_s ?? HOUR_SECONDS) / HOUR_SECONDS} />
+      <input ...${draft.field("max_duration_s")} type="number" required min="0.25" max="12" step="any" />
     </label>
-    <label><input type="checkbox" name="creates" defaultChecked=${role?.creates_buckets} /> Allow creating buckets, which all sessions of the role then own</label>
-    <label><input type="checkbox" name="operator" defaultChecked=${role?.operator} /> Operator: every session can manage the cluster, all access keys and all buckets</label>
-  <//>`;
+    <label><input ...${draft.checkbox("creates_buckets")} /> Allow creating buckets, which all sessions of the role then own</label>
+    <label><input ...${draft.checkbox("operator")} /> Operator: every session can manage the cluster, all access keys and all buckets</label>
+  `;
+  return html`<${Form}
+    ...${entityForm("roles", "role", role?.name, (role) => ({ ...role, warnings: undefined }))}
+    isWide=${true}
+    fields=${fieldsOf}
+    build=${build}
+    confirm=${confirm}
+    save=${(/** @type {object} */ request) => change("POST", role ? pathOf("roles", role.name) : "/v1/roles", request)}
+    onClose=${onClose}
+  >${content}<//>`;
 }

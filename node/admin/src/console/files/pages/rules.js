@@ -1,20 +1,26 @@
 // The default encryption and the policy of a bucket.
 
-import { call, inXml, parse, read } from "../s3.js";
+import { checkUnchanged, Form } from "../form.js";
+import { textElement, withChildren } from "../ruleset.js";
+import { call, parse, read } from "../s3.js";
+import { Refused } from "../session.js";
 import { formatJson } from "../text.js";
-import { html, Name, Problem, SaveButton, SettingCard, useAction, useLoad } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { html, Name, Problem, SettingCard, useAction, useDialog, useLoad } from "../ui.js";
 import { nullOn } from "../versions.js";
 import { TemplateDialog } from "./templates.js";
 
-/** @typedef {import("../configuration.js").Configuration} Configuration */
+/**
+ * @typedef {import("../configuration.js").Configuration} Configuration
+ * @typedef {import("../form.js").Draft} Draft
+ */
 
 const ENCRYPTION = { encryption: "" };
+const METHOD = "ApplyServerSideEncryptionByDefault";
 
-/** @param {{ bucket: import("../main.js").MyBucket, configuration: Configuration }} props */
-export const Encryption = ({ bucket, configuration }) =>
+/** @param {{ bucket: import("../main.js").MyBucket, configuration: Configuration, onSaved: () => Promise<void> }} props */
+export const Encryption = ({ bucket, configuration, onSaved }) =>
   bucket.owns
-    ? html`<${EncryptionForm} bucket=${bucket.name} blocksCustomerKeys=${configuration.blocks_customer_keys} />`
+    ? html`<${EncryptionForm} bucket=${bucket.name} configuration=${configuration} onSaved=${onSaved} />`
     : html`<${EncryptionSummary} configuration=${configuration} />`;
 
 /** @param {{ configuration: Configuration }} props */
@@ -27,44 +33,69 @@ const EncryptionSummary = ({ configuration: { encryption, blocks_customer_keys: 
     <p class="hint">Only the bucket's owner can change its encryption.</p>
   <//>`;
 
-/** @param {{ bucket: string, blocksCustomerKeys: boolean }} props */
-function EncryptionForm({ bucket, blocksCustomerKeys }) {
-  const { value, error, reload } = useLoad(async () => {
-    const response = await call("GET", `/${bucket}`, { query: ENCRYPTION }).catch(nullOn(404));
-    const rule = parse(response?.text ?? "");
-    return { isOn: read(rule, "SSEAlgorithm") !== "", key: read(rule, "KMSMasterKeyID") };
-  }, [bucket]);
-  const save = (/** @type {string} */ body) =>
-    call(body ? "PUT" : "DELETE", `/${bucket}`, { query: ENCRYPTION, body }).then(reload);
-  const { isBusy, isDone, error: failed, act } = useAction();
-  if (!value) return html`<${SettingCard} title="Encryption" error=${error}><${Problem} error=${error} /><//>`;
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const key = inXml(String(form.get("key")).trim());
-    const how = key
-      ? `<SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>${key}</KMSMasterKeyID>`
-      : "<SSEAlgorithm>AES256</SSEAlgorithm>";
-    const rule = `<Rule><ApplyServerSideEncryptionByDefault>${how}</ApplyServerSideEncryptionByDefault></Rule>`;
-    const body = `<ServerSideEncryptionConfiguration>${rule}</ServerSideEncryptionConfiguration>`;
-    void act(() => save(body));
+/** An encryption configuration with another method. It keeps the bucket key and the blocked types.
+ * @param {string} text @param {string} method The XML content of the method; empty for none.
+ */
+function withMethod(text, method) {
+  const replacement = { [METHOD]: method && `<${METHOD}>${method}</${METHOD}>` };
+  const rule = withChildren("Rule", parse(text).querySelector("Rule"), replacement);
+  return `<ServerSideEncryptionConfiguration>${rule}</ServerSideEncryptionConfiguration>`;
+}
+
+/** @param {Draft} draft */
+function buildEncryption({ stored, values }) {
+  const key = values.key.trim();
+  const algorithm = key ? "aws:kms" : read(parse(stored), "SSEAlgorithm") || "AES256";
+  return withMethod(stored, textElement("SSEAlgorithm", algorithm) + textElement("KMSMasterKeyID", key));
+}
+
+/** @param {{ bucket: string, configuration: Configuration, onSaved: () => Promise<void> }} props */
+function EncryptionForm({ bucket, configuration, onSaved }) {
+  const load = async () => (await call("GET", `/${bucket}`, { query: ENCRYPTION }).catch(nullOn(404)))?.text ?? "";
+  const { value: text, error, reload } = useLoad(load, [bucket]);
+  const { isBusy, error: failed, act } = useAction();
+  if (text === null) return html`<${SettingCard} title="Encryption" error=${error}><${Problem} error=${error} /><//>`;
+  const xml = parse(text);
+  const algorithm = read(xml, "SSEAlgorithm");
+  const blocksCustomerKeys = read(xml, "BlockedEncryptionTypes").includes("SSE-C");
+  const save = async (/** @type {string} */ body) => {
+    const headers = { "x-trellis-verify-key": "true" };
+    await call(body ? "PUT" : "DELETE", `/${bucket}`, { query: ENCRYPTION, headers, body }).catch((error) => {
+      if (!(error instanceof Refused && error.code.includes("NotFoundException"))) throw error;
+      throw new Error(`${error.message}. Leave the field empty for the default key, or ask an operator for a key.`);
+    });
+    await Promise.all([reload(), onSaved()]);
   };
-  const tag = value.isOn && html`<span class="tag">enabled</span>`;
-  return html`<${SettingCard} title="Encryption" tag=${tag} isInUse=${value.isOn || blocksCustomerKeys} error=${failed ?? error}>
+  const disable = async () => {
+    checkUnchanged(text, await load(), "setting");
+    await save(blocksCustomerKeys ? withMethod(text, "") : "");
+  };
+  const actions = () =>
+    configuration.encryption &&
+    html`<button type="button" disabled=${isBusy} onClick=${() => act(disable)}>Disable</button>`;
+  const facts = [
+    algorithm &&
+      `New objects are encrypted with ${algorithm}${configuration.encryption ? "" : ", the nodes' default"}.`,
+    read(xml, "BucketKeyEnabled") === "true" && "The bucket key is enabled.",
+    blocksCustomerKeys && "Customer-provided keys (SSE-C) are rejected.",
+  ].filter(Boolean);
+  const tag = algorithm && html`<span class="tag">enabled</span>`;
+  return html`<${SettingCard} title="Encryption" tag=${tag} isInUse=${facts.length > 0} error=${failed ?? error}>
     <p class="hint">Encrypts new objects at rest. Existing objects are not changed.</p>
-    <form onSubmit=${submit}>
-      <label>Encryption key <input name="key" placeholder="default key" defaultValue=${value.key} /></label>
-      <${Problem} error=${failed ?? error} />
-      <div class="row">
-        <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable encryption"} />
-        ${
-          value.isOn &&
-          html`<button type="button" disabled=${isBusy} onClick=${() => act(() => save(""))}>
-            Disable
-          </button>`
-        }
-      </div>
-    </form>
+    ${facts.length > 0 && html`<p>${facts.join(" ")}</p>`}
+    <${Form}
+      stored=${text}
+      read=${load}
+      isNew=${!algorithm}
+      fields=${(/** @type {string} */ text) => ({ key: read(parse(text), "KMSMasterKeyID") })}
+      build=${buildEncryption}
+      save=${save}
+      button=${algorithm ? "Save" : "Enable encryption"}
+      actions=${actions}
+    >
+      ${(/** @type {Draft} */ { field }) => html`<label>Encryption key <input ...${field("key")} placeholder="default key" /></label>`}
+    <//>
+    <${Problem} error=${failed ?? error} />
   <//>`;
 }
 
@@ -74,31 +105,24 @@ export const PolicyWarnings = ({ warnings }) =>
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails, stored: import("../configuration.js").Document }} props */
 export function Policy({ bucket: { name: bucket, policy_warnings: warnings }, stored }) {
-  const savedText = stored.text && formatJson(stored.text);
-  const [draft, setDraft] = useState(/** @type {string | null} */ (null));
-  const [isChoosing, setChoosing] = useState(false);
-  const { isBusy, isDone, error, act } = useAction();
-  const text = draft ?? savedText;
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    void act(async () => {
-      await stored.save(text.trim());
-      setDraft((latest) => (latest === draft ? null : latest));
-    });
-  };
-  const tag = text !== savedText && html`<span class="tag warning">not saved</span>`;
-  return html`<${SettingCard} title="Bucket policy" tag=${tag} isInUse=${savedText !== ""} error=${error}>
+  const { dialog, open, close } = useDialog();
+  const editor = (/** @type {Draft} */ { field, values }) =>
+    html`<textarea ...${field("policy")} aria-label="Bucket policy" rows=${values.policy ? 14 : 4} spellcheck="false"></textarea>`;
+  const actions = (/** @type {Draft} */ draft) => html`<span class="push"></span>
+    <button type="button" onClick=${() => open({ draft })}>Add from a template…</button>`;
+  const insert = (/** @type {string} */ policy) => dialog.draft.set({ policy });
+  return html`<${SettingCard} title="Bucket policy" isInUse=${stored.text !== ""}>
     <p class="hint">A JSON policy in the AWS format. Save an empty text to delete the policy.</p>
     <${PolicyWarnings} warnings=${warnings} />
-    <form onSubmit=${submit}>
-      <textarea aria-label="Bucket policy" rows=${text ? 14 : 4} spellcheck="false" value=${text} onInput=${(/** @type {any} */ { target }) => setDraft(target.value)}></textarea>
-      <${Problem} error=${error} />
-      <div class="row">
-        <${SaveButton} isBusy=${isBusy} isDone=${isDone && draft === null} />
-        <span class="push"></span>
-        <button type="button" onClick=${() => setChoosing(true)}>Add from a template…</button>
-      </div>
-    </form>
-    ${isChoosing && html`<${TemplateDialog} bucket=${bucket} policy=${text} onChange=${setDraft} onClose=${() => setChoosing(false)} />`}
+    <${Form}
+      stored=${stored.text}
+      read=${stored.read}
+      noun="policy"
+      fields=${(/** @type {string} */ text) => ({ policy: text && formatJson(text) })}
+      build=${(/** @type {Draft} */ { values }) => values.policy.trim()}
+      save=${stored.save}
+      actions=${actions}
+    >${editor}<//>
+    ${dialog.draft && html`<${TemplateDialog} bucket=${bucket} policy=${dialog.draft.values.policy} onChange=${insert} onClose=${close} />`}
   <//>`;
 }

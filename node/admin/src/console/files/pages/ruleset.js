@@ -1,9 +1,9 @@
 // A card that lists the rules of a bucket configuration, with buttons to add, edit and delete them.
 
-import { rulesIn, saveRule } from "../ruleset.js";
+import { ruleForm, rulesIn } from "../ruleset.js";
 import { FormDialog, html, SettingCard, useDialog } from "../ui.js";
 
-/** @typedef {{ rule?: Element, save: (xml: string) => Promise<void>, onClose: () => void }} EditorProps */
+/** @typedef {{ rule?: Element, form: ReturnType<typeof ruleForm> & { onClose: () => void } }} EditorProps */
 
 /** `summary` shows a `rule`, and `editor` is a dialog with EditorProps and `editorProps`.
  * @param {{ stored: import("../configuration.js").Document, set: import("../ruleset.js").RuleSet, title: string, hint: string,
@@ -12,7 +12,7 @@ import { FormDialog, html, SettingCard, useDialog } from "../ui.js";
 export function RuleList({ stored, set, title, hint, summary, editor, editorProps, children }) {
   const rules = rulesIn(stored.text, set);
   const { dialog, open, close } = useDialog();
-  const save = (/** @type {string} */ xml) => saveRule(stored, set, dialog.rule, xml);
+  const form = { ...ruleForm(stored, set, dialog.rule), onClose: close };
   return html`<${SettingCard} title=${title} isInUse=${rules.length > 0}>
     <p class="hint">${hint} ${rules.length === 0 && "This bucket has no rules."}</p>
     ${children}
@@ -26,10 +26,10 @@ export function RuleList({ stored, set, title, hint, summary, editor, editorProp
       )}
     </ul>
     <button type="button" onClick=${() => open({ edit: true })}>Add rule…</button>
-    ${dialog.edit && html`<${editor} ...${editorProps} rule=${dialog.rule} save=${save} onClose=${close} />`}
+    ${dialog.edit && html`<${editor} ...${editorProps} rule=${dialog.rule} form=${form} />`}
     ${
       dialog.remove &&
-      html`<${FormDialog} title="Delete this rule?" button="Delete rule" isDanger=${true} save=${() => save("")} onClose=${close}>
+      html`<${FormDialog} title="Delete this rule?" button="Delete rule" isDanger=${true} save=${() => form.save("")} onClose=${close}>
         <div class="part"><${summary} rule=${dialog.rule} /></div>
       <//>`
     }

@@ -40,8 +40,8 @@ export function Settings({ me, bucket, mine, refreshMe }) {
         html`<${Versioning} bucket=${details} reload=${reload} /><${ObjectLock} bucket=${details} reload=${reload} />`
       }
       <${Redundancy} bucket=${details} canEdit=${me.operator} reload=${reload} />
-      <${Encryption} bucket=${mine} configuration=${configuration} />
-      <${Lifecycle} bucket=${mine} stored=${stored("lifecycle")} isVersioned=${isVersioned} isPaused=${configuration.lifecycle_paused} />`,
+      <${Encryption} bucket=${mine} configuration=${configuration} onSaved=${reload} />
+      <${Lifecycle} bucket=${mine} stored=${stored("lifecycle")} versioning=${details.versioning} isPaused=${configuration.lifecycle_paused} />`,
     Access: html`
       <${Website} bucket=${details} stored=${stored("website")} />
       <${AccessControl} bucket=${bucket} configuration=${configuration} />

@@ -1,18 +1,19 @@
 // Sharing a bucket. A person gets a quota, a key for only that bucket, and the settings for their S3 client. An application
 // gets only such a key, and an existing key gets only the permission.
 
+import { checkUnchanged } from "../form.js";
 import { isHere } from "../s3.js";
 import { admin, Refused, who } from "../session.js";
-import { bytes, parseBytes, sentence, shellQuoted } from "../text.js";
-import { Copyable, CopyButton, Dialog, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
+import { bytes, parseSize, sentence, shellQuoted } from "../text.js";
+import { Copyable, CopyButton, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { BucketNameField, loadBucket } from "./buckets.js";
-import { SecretDialog } from "./sharing.js";
+import { SecretDialog, SecretFrame } from "./secret.js";
 
 /**
  * @typedef {import("../main.js").Me} Me
  * @typedef {import("../health.js").Status | null} Status
- * @typedef {{ key: import("./sharing.js").KeySecret, bucket: string, writes: boolean, quota: number | null }} Share
+ * @typedef {{ key: import("./secret.js").KeySecret, bucket: string, writes: boolean, quota: number | null }} Share
  * @typedef {"person" | "application" | "existing"} Recipient
  */
 
@@ -88,19 +89,17 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
   const [writes, setWrites] = useState(!bucket);
   const [created, setCreated] = useState("");
   const [share, setShare] = useState(/** @type {Share | null} */ (null));
-  // The field shows a rounded size, which must not replace the exact one.
-  const [initialQuota] = useState(/** @type {number | null} */ (bucket?.quota.bytes ?? null));
+  const [initialQuota, setInitialQuota] = useState(/** @type {number | null} */ (bucket?.quota.bytes ?? null));
   const shownQuota = initialQuota === null ? "" : bytes(initialQuota);
   const isPerson = recipient === "person";
   const isExisting = recipient === "existing";
   const setsQuota = isPerson && me.operator && writes;
 
-  /** @param {FormData} form */
+  /** The new quota, or null if the user has not changed it. @param {FormData} form */
   const quotaOf = (form) => {
     const text = String(form.get("quota")).trim();
-    const quota = text === shownQuota ? initialQuota : /[a-z]/i.test(text) ? parseBytes(text) : null;
-    if (!quota) throw new Error("Enter the quota as a size with a unit, such as 100 GiB.");
-    return quota;
+    if (text && text === shownQuota) return null;
+    return parseSize(text, "quota");
   };
 
   // The key comes last, so that it never exists without its quota. After a failure, the same form continues.
@@ -123,11 +122,13 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
       if (!bucket) await admin("POST", `/v1/buckets/${name}/public-access-block`);
       const { quota, usage } = await loadBucket(name);
       if (wanted !== null && wanted !== quota.bytes) {
+        if (bucket) checkUnchanged([initialQuota], [quota.bytes], "quota");
         if (usage && wanted <= usage.bytes) {
           throw new Error(`The bucket already holds ${bytes(usage.bytes)}, so this quota would block all uploads.`);
         }
         ifUnknown = "The quota may have been set.";
         await admin("POST", `/v1/buckets/${name}/quota`, { ...quota, bytes: wanted });
+        if (bucket) setInitialQuota(wanted);
       }
       if (wanted !== null) done.push(`The bucket's quota is ${bytes(wanted)}.`);
       ifUnknown = "A key may have been created, but its secret is lost. If the Sharing tab lists it, revoke it.";
@@ -246,7 +247,7 @@ function ClientSettings({ me, status, share: { key, bucket, writes, quota }, onC
       `secret_access_key = ${key.secret}`,
     ],
   };
-  return html`<${Dialog} title=${html`Settings for <${Name} text=${key.name} />`} onClose=${onClose}>
+  return html`<${SecretFrame} title=${html`Settings for <${Name} text=${key.name} />`} copyText=${endpoint && all.join("\n")} onClose=${onClose}>
     <p>
       This key can ${writes ? "read, write and delete" : "read"} objects in <strong>${bucket}</strong>${writes && (quota === null ? ", with no size limit" : `, up to ${bytes(quota)}`)}.
     </p>
@@ -270,10 +271,6 @@ function ClientSettings({ me, status, share: { key, bucket, writes, quota }, onC
         </details>`,
       )
     }
-    <footer>
-      ${endpoint && html`<${CopyButton} label="Copy all" text=${all.join("\n")} />`}
-      <button type="button" class="primary" onClick=${onClose}>Done</button>
-    </footer>
   <//>`;
 }
 

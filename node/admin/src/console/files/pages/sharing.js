@@ -1,15 +1,15 @@
 // Who may use a bucket.
 
-import { endpointOf } from "../s3.js";
-import { admin, who } from "../session.js";
-import { Copyable, CopyButton, Dialog, FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
-import { exposures, loadBucket } from "./buckets.js";
+import { checkUnchanged } from "../form.js";
+import { admin } from "../session.js";
+import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { liveRights, loadBucket } from "./buckets.js";
+import { describeAccess, PublicAccess, SEARCH_TIMEOUT_MS } from "./exposure.js";
 import { ShareDialog } from "./share.js";
 
 /**
  * @typedef {import("./buckets.js").BucketSummary} BucketSummary
- * @typedef {{ id: string, name: string, secret: string }} KeySecret
- * @typedef {{ operations: string[], prefix: string, partial: boolean, source: string, through_role: string | null }} Access
+ * @typedef {import("./exposure.js").Access} Access
  * @typedef {{ key: string, name: string, bucket: string, owns: boolean, reads: boolean, writes: boolean, in_policy: boolean,
  *   role: boolean, inactive: boolean, access: Access[] }} Permission
  * @typedef {{ permissions: Permission[], public: Access[], public_acls: boolean, operators: string[], bucket_creators: string[], history_destroyers?: string[] | null, search_timed_out?: boolean }} BucketAccess
@@ -20,12 +20,18 @@ export function Sharing({ me, bucket, status }) {
   const { dialog, open, close } = useDialog();
   const { isBusy, error: failed, act } = useAction();
   const { value, error, reload } = useLoad(() => loadBucket(bucket), [bucket]);
-  const change = async (/** @type {string} */ key, /** @type {string} */ how) => {
-    // A request to make the bucket private removes the anonymous permission even if it fails for another cause.
-    await admin("POST", `/v1/buckets/${bucket}/rights`, { key, change: how }).finally(reload);
-    if (how === "deny-all" && key !== "*" && me.operator) await checkObjectAcls(bucket, key);
+  /** @param {string} key @param {string} change */
+  const setPermission = (key, change) => admin("POST", `/v1/buckets/${bucket}/rights`, { key, change }).finally(reload);
+  const changePermission = async (/** @type {import("./buckets.js").Right} */ seen, /** @type {string} */ change) => {
+    // The request would create a permission that another client has revoked.
+    const current = (await loadBucket(bucket)).rights.find(({ key }) => key === seen.key);
+    checkUnchanged(seen, current, "permission");
+    await setPermission(seen.key, change);
   };
-
+  const revoke = async (/** @type {string} */ key) => {
+    await setPermission(key, "deny-all");
+    await (me.operator ? checkRevoked : checkRevokedAsOwner)(bucket, key);
+  };
   const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
     admin("POST", `/v1/buckets/${bucket}/keys/${key}/${action}`).then(reload);
 
@@ -51,15 +57,16 @@ export function Sharing({ me, bucket, status }) {
           <td data-label="Permissions">full control (owner)</td>
           <td></td>
         </tr>
-        ${value.rights.map(
-          ({ key, name, writes }) => html`<tr key=${key}>
+        ${liveRights(value).map((right) => {
+          const { key, name, writes } = right;
+          return html`<tr key=${key}>
             <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}</th>
             <td data-label="Permissions">
               <select
                 aria-label=${`Permissions of ${name || key}`}
                 disabled=${isBusy}
                 value=${writes ? "allow-write" : "deny-write"}
-                onChange=${(/** @type {any} */ event) => act(() => change(key, event.target.value))}
+                onChange=${(/** @type {any} */ event) => act(() => changePermission(right, event.target.value))}
               >
                 <option value="deny-write">read</option>
                 <option value="allow-write">read, write and delete</option>
@@ -67,17 +74,17 @@ export function Sharing({ me, bucket, status }) {
             </td>
             <td class="actions">
               ${value.bucket_keys.includes(key) && key !== me.id && stateButton(key, name || key)}
-              <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => change(key, "deny-all"))}>
+              <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => revoke(key))}>
                 Revoke
               </button>
             </td>
-          </tr>`,
-        )}
+          </tr>`;
+        })}
       </tbody>
     </table></div>
 
     ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
-    <${PublicAccess} bucket=${value} change=${change} reload=${reload} />
+    <${PublicAccess} bucket=${value} reload=${reload} />
 
     ${dialog.share && html`<${ShareDialog} me=${me} status=${status.value} bucket=${value} onChanged=${reload} onClose=${close} />`}
     ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
@@ -87,23 +94,24 @@ export function Sharing({ me, bucket, status }) {
 /** @param {string} bucket @returns {Promise<BucketAccess>} */
 export const loadAccess = (bucket) => admin("GET", `/v1/buckets/${bucket}/access`);
 
-/** Fails if the ACLs of objects may still give access to a key whose grant was revoked.
- * @param {string} bucket @param {string} key
- */
-async function checkObjectAcls(bucket, key) {
-  /** @type {Omit<BucketAccess, "permissions"> & { permissions: { key: string, access: Access[] }[] }} */
-  const report = await admin("GET", `/v1/buckets/${bucket}/access/objects`);
+/** Fails if a key whose grant was revoked may still have access. @param {string} bucket @param {string} key */
+async function checkRevoked(bucket, key) {
+  /** @type {BucketAccess} */
+  const report = await admin("GET", `/v1/buckets/${bucket}/access/objects`, undefined, SEARCH_TIMEOUT_MS);
   const remaining = report.permissions.find((permission) => permission.key === key)?.access ?? [];
-  const rule = remaining.find(({ source }) => source.startsWith("the ACLs of individual objects"));
-  if (!rule && !report.search_timed_out) return;
-  const cause = rule ? `keeps access through ${rule.source}` : "may keep access through the ACLs of objects";
-  throw new Error(`The grant was revoked, but the key ${cause}. "trellis bucket deny" shows how to remove them.`);
+  if (remaining.length === 0 && !report.search_timed_out) return;
+  const rest = remaining.length
+    ? `can still ${remaining.map(describeAccess).join("; ")}`
+    : "may keep access through the ACLs of objects";
+  throw new Error(
+    `The grant was revoked, but the key ${rest}. Change those rules, or disable the key under Access keys.`,
+  );
 }
 
-/** @param {Access} access */
-export function describeAccess({ operations, prefix, partial, source, through_role: role }) {
-  const limits = [prefix && ` under ${prefix}`, partial && " (some requests)", role && ` as the role ${role}`];
-  return `${operations.join(", ")}${limits.filter(Boolean).join("")}: ${source}`;
+/** An owner may see only the bucket's own policy. @param {string} bucket @param {string} key */
+async function checkRevokedAsOwner(bucket, key) {
+  if (!(await loadBucket(bucket)).policy_keys.some((named) => named.key === key)) return;
+  throw new Error("The grant was revoked, but the bucket policy still names the key. Check it in the Settings tab.");
 }
 
 /** @param {{ bucket: BucketSummary }} props */
@@ -128,43 +136,6 @@ function EffectiveAccess({ bucket }) {
   </section>`;
 }
 
-/** @type {Record<import("./buckets.js").Exposure, string>} */
-const EXPOSURES = {
-  permission: "Anonymous users have read permission.",
-  policy: "The bucket policy grants access to anonymous users.",
-  acl: "An access control list (ACL) grants access to anonymous users.",
-  website: "Website hosting is enabled.",
-};
-
-/** @param {{ bucket: BucketSummary, change: (key: string, change: string) => Promise<void>, reload: () => Promise<void> }} props */
-function PublicAccess({ bucket, change, reload }) {
-  const { isBusy, error, act } = useAction();
-  const [causes, isBlocked] = [exposures(bucket), bucket.blocks_public_access];
-  const block = () =>
-    admin(isBlocked ? "DELETE" : "POST", `/v1/buckets/${bucket.name}/public-access-block`).then(reload);
-  const button = (/** @type {string} */ label, /** @type {() => Promise<void>} */ action) =>
-    html`<button type="button" disabled=${isBusy} onClick=${() => act(action)}>${label}</button>`;
-  return html`<section class="card public">
-    <h2>Public access ${causes.length > 0 && html`<span class="tag warning">public</span>`}</h2>
-    ${
-      causes.length
-        ? html`<p>This bucket is public:</p>
-            <ul>${causes.map((cause) => html`<li key=${cause}>${EXPOSURES[cause] ?? cause}</li>`)}</ul>`
-        : html`<p>${isBlocked ? "All public access is blocked." : "No bucket setting grants public access."}</p>`
-    }
-    <${Problem} error=${error} />
-    <div class="row">
-      ${!isBlocked && button("Make private", () => change("*", "deny-all"))}
-      ${!isBlocked && !causes.includes("permission") && button("Make public", () => change("*", "allow-read"))}
-      ${button(isBlocked ? "Unblock public access" : "Block all public access", block)}
-    </div>
-    <p class="hint">
-      “Make public” lets anyone read an object by its key, but not list the bucket. “Make private” revokes that permission and
-      reports anything else that keeps the bucket or an object public. Blocking overrides every source of public access.
-    </p>
-  </section>`;
-}
-
 /** @param {{ id: string, name: string, me: import("../main.js").Me }} props */
 export const Who = ({ id, name, me }) => html`
   ${name && html`<${Name} text=${name} /> `}<code class="hint">${id}</code>${id === me.id && html` <span class="tag">you</span>`}
@@ -176,28 +147,3 @@ export const DisableDialog = ({ name, save, onClose, children }) =>
     <p>Its requests and presigned URLs are rejected until you enable it again. The key keeps its secret and its permissions.</p>
     ${children}
   <//>`;
-
-/** The only moment at which a secret is seen.
- * @param {{ me: import("../main.js").Me, made: KeySecret, bucket?: string, onClose: () => void }} props
- */
-export function SecretDialog({ me, made, bucket, onClose }) {
-  const endpoint = endpointOf(me);
-  const lines = [
-    bucket && `Bucket: ${bucket}`,
-    `S3 endpoint: ${endpoint}`,
-    `Region: ${who().region}`,
-    `Access key: ${made.id}`,
-    `Secret key: ${made.secret}`,
-    `Console: ${location.origin}${location.pathname}`,
-  ];
-  return html`<${Dialog} title=${html`Access key for <${Name} text=${made.name || made.id} />`} onClose=${onClose}>
-    <p class="notice warning">Copy the secret key now. It will not be shown again.</p>
-    <${Copyable} label="Access key" text=${made.id} />
-    <${Copyable} label="Secret key" text=${made.secret} />
-    <${Copyable} label="S3 endpoint" text=${endpoint} />
-    <footer>
-      <${CopyButton} label="Copy all" text=${lines.filter(Boolean).join("\n")} />
-      <button type="button" class="primary" onClick=${onClose}>Done</button>
-    </footer>
-  <//>`;
-}

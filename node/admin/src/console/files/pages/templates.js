@@ -1,6 +1,6 @@
 // Templates for common statements of a bucket policy.
 
-import { formatJson, literalPattern } from "../text.js";
+import { folderPattern, formatJson } from "../text.js";
 import { FormDialog, html } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 
@@ -94,7 +94,7 @@ export function TemplateDialog({ bucket, policy, onChange, onClose }) {
   const [template, setTemplate] = useState(TEMPLATES[0]);
   const insert = async (/** @type {FormData} */ form) => {
     const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
-    const prefix = `${literalPattern(text("prefix"))}*`;
+    const prefix = `${folderPattern(text("prefix"))}*`;
     const arn = `arn:aws:s3:::${bucket}`;
     const networks = text("networks").match(/[^\s,]+/g) ?? [];
     const values = { bucket: arn, objects: `${arn}/${prefix}`, prefix, key: text("key").trim(), networks };

@@ -1,13 +1,16 @@
 // The versioning and Object Lock settings of a bucket.
 
+import { confirmed } from "../confirm.js";
+import { checkUnchanged, Form } from "../form.js";
 import { admin } from "../session.js";
 import { some } from "../text.js";
-import { FormDialog, html, Problem, SaveButton, SettingCard, useAction, useDialog } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { FormDialog, html, Problem, SettingCard, useAction, useDialog } from "../ui.js";
+import { settingOf } from "./buckets.js";
 import { ComplianceWarning, ModeSelect } from "./lock.js";
 import { PolicyWarnings } from "./rules.js";
 
 /**
+ * @typedef {import("../form.js").Draft} Draft
  * @typedef {{ mode: string, days: number | null, years: number | null }} DefaultRetention
  * @typedef {{ bucket: import("./buckets.js").BucketDetails, reload: () => Promise<void> }} Props
  */
@@ -52,14 +55,18 @@ export const LockWarning = () => html`<p class="notice warning">
 /** @param {Props} props */
 export function ObjectLock({ bucket, reload }) {
   const { dialog, open, close } = useDialog();
-  const enable = () => setObjectLock(bucket.name, null).finally(reload);
-  const action = useAction();
+  const lock = settingOf(bucket, (bucket) => ({ object_lock: bucket.object_lock }));
+  const enable = async () => {
+    // The request would remove a default retention that another client has set.
+    checkUnchanged(lock.stored, await lock.read(), "setting");
+    await setObjectLock(bucket.name, null).finally(reload);
+  };
   const tag = bucket.object_lock && html`<span class="tag">enabled</span>`;
-  return html`<${SettingCard} title="Object Lock" tag=${tag} isInUse=${bucket.object_lock !== null} error=${action.error}>
+  return html`<${SettingCard} title="Object Lock" tag=${tag} isInUse=${bucket.object_lock !== null}>
     <p class="hint">Protects versions from deletion with a retention period or a legal hold.</p>
     ${
       bucket.object_lock
-        ? html`<${DefaultRetentionForm} bucket=${bucket} reload=${reload} action=${action} />`
+        ? html`<${DefaultRetentionForm} bucket=${bucket} reload=${reload} />`
         : html`<button type="button" onClick=${() => open({ enable: true })}>Enable Object Lock…</button>`
     }
     ${
@@ -72,44 +79,47 @@ export function ObjectLock({ bucket, reload }) {
   <//>`;
 }
 
-/** @param {Props & { action: ReturnType<typeof useAction> }} props */
-function DefaultRetentionForm({ bucket: { name, object_lock: lock }, reload, action }) {
-  const retention = lock?.default_retention;
-  const [mode, setMode] = useState(retention?.mode.toUpperCase() ?? "");
-  const { dialog, open, close } = useDialog();
-  const { isBusy, isDone, error, act } = action;
-  const put = (/** @type {DefaultRetention | null} */ next) => act(() => setObjectLock(name, next).then(reload));
-  const submit = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const period = (/** @type {string} */ unit) => (form.get("unit") === unit ? Number(form.get("count")) : null);
-    const next = mode ? { mode, days: period("Days"), years: period("Years") } : null;
-    if (mode === "COMPLIANCE") open({ confirm: next });
-    else void put(next);
-  };
-  return html`<form onSubmit=${submit}>
-      <p class="hint">The default retention applies to new versions only.</p>
-      <${ModeSelect} mode=${mode} onChange=${setMode} />
-      ${
-        mode &&
-        html`<div class="pair">
-          <label>Period <input name="count" type="number" min="1" required defaultValue=${retention?.days ?? retention?.years ?? ""} /></label>
-          <label>
-            Unit
-            <select name="unit">
-              ${["Days", "Years"].map((unit) => html`<option defaultSelected=${unit === (retention?.years ? "Years" : "Days")}>${unit}</option>`)}
-            </select>
-          </label>
-        </div>`
-      }
-      <${Problem} error=${error} />
-      <${SaveButton} isBusy=${isBusy} isDone=${isDone} />
-    </form>
-    ${
-      dialog.confirm &&
-      html`<${FormDialog} title="Use compliance mode by default?" button="Use compliance mode" isDanger=${true} save=${() => put(dialog.confirm)} onClose=${close}>
-        <p>Every new version is locked for ${dialog.confirm.years ? some(dialog.confirm.years, "year") : some(dialog.confirm.days, "day")}.</p>
-        <${ComplianceWarning} subject="a new version" />
-      <//>`
-    }`;
+/** @param {{ retention: DefaultRetention | null }} stored */
+const fieldsOf = ({ retention }) => ({
+  mode: retention?.mode.toUpperCase() ?? "",
+  count: `${retention?.days ?? retention?.years ?? ""}`,
+  unit: retention?.years ? "Years" : "Days",
+});
+
+/** @param {Draft} draft @returns {DefaultRetention | null} */
+function buildRetention({ values: { mode, count, unit } }) {
+  const period = (/** @type {string} */ name) => (unit === name ? Number(count) : null);
+  return mode ? { mode, days: period("Days"), years: period("Years") } : null;
 }
+
+/** @param {DefaultRetention | null} retention */
+const confirmCompliance = (retention) =>
+  retention?.mode !== "COMPLIANCE" ||
+  confirmed({
+    title: "Use compliance mode by default?",
+    button: "Use compliance mode",
+    body: html`<p>Every new version is locked for ${retention.years ? some(retention.years, "year") : some(retention.days ?? 0, "day")}.</p>
+      <${ComplianceWarning} subject="a new version" />`,
+  });
+
+/** @param {Draft} draft */
+const Fields = ({ values, field }) => html`
+  <p class="hint">The default retention applies to new versions only.</p>
+  <${ModeSelect} ...${field("mode")} />
+  ${
+    values.mode &&
+    html`<div class="pair">
+      <label>Period <input ...${field("count")} type="number" min="1" required /></label>
+      <label>Unit <select ...${field("unit")}><option>Days</option><option>Years</option></select></label>
+    </div>`
+  }
+`;
+
+/** @param {Props} props */
+const DefaultRetentionForm = ({ bucket, reload }) => html`<${Form}
+  ...${settingOf(bucket, ({ object_lock: lock }) => ({ retention: lock?.default_retention ?? null }))}
+  fields=${fieldsOf}
+  build=${buildRetention}
+  confirm=${confirmCompliance}
+  save=${(/** @type {DefaultRetention | null} */ next) => setObjectLock(bucket.name, next).then(reload)}
+>${Fields}<//>`;

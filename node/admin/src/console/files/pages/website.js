@@ -1,10 +1,14 @@
 // The website settings of a bucket.
 
-import { serialize } from "../ruleset.js";
-import { inXml, isHere, parse, read } from "../s3.js";
+import { confirmed } from "../confirm.js";
+import { checkUnchanged, Form } from "../form.js";
+import { textElement, withChildren } from "../ruleset.js";
+import { isHere, parse, read } from "../s3.js";
 import { some } from "../text.js";
-import { Checkbox, FormDialog, html, Problem, SaveButton, SettingCard, useAction, useDialog } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { html, Problem, SettingCard, useAction } from "../ui.js";
+import { WebsiteAccess } from "./exposure.js";
+
+/** @typedef {import("../form.js").Draft} Draft */
 
 /** The URLs of a website. A bucket name or alias that is a domain name is also a host name of the website.
  * @param {{ bucket: import("./buckets.js").BucketDetails }} props
@@ -33,109 +37,99 @@ function WebsiteUrls({ bucket }) {
   `;
 }
 
-/** What the website of a bucket serves. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
-function WebsiteAccess({ bucket }) {
-  if (bucket.blocks_public_access) {
-    return html`<p class="notice">Public access to this bucket is blocked, so a website serves nothing until you unblock it.</p>`;
-  }
-  return html`<p class=${bucket.is_public ? "hint" : "notice"}>
-    A website serves only the objects that anonymous users can read.${" "}
-    ${!bucket.is_public && html`This bucket is private. <a href="#/buckets/${bucket.name}/sharing">Make it public</a>`}
-  </p>`;
-}
-
-/** The website configuration, or the defaults for a new one. @param {string} text */
-function parseWebsite(text) {
+/** The fields for a website configuration, or the defaults for a new one. @param {string} text */
+function fieldsOf(text) {
   const xml = parse(text);
   return {
-    isOn: text !== "",
+    redirects: xml.querySelector("RedirectAllRequestsTo") !== null,
     index: read(xml, "IndexDocument > Suffix") || "index.html",
     error: read(xml, "ErrorDocument > Key"),
     host: read(xml, "RedirectAllRequestsTo > HostName"),
     protocol: read(xml, "RedirectAllRequestsTo > Protocol"),
-    rules: [...xml.querySelectorAll("RoutingRule")].map(serialize),
   };
 }
 
-/** @typedef {ReturnType<typeof parseWebsite>} Configuration */
+/** @param {string} text */
+const ruleCount = (text) => parse(text).querySelectorAll("RoutingRule").length;
 
 /** An XML element, or nothing if it would be empty. @param {string} name @param {string} content */
 const element = (name, content) => content && `<${name}>${content}</${name}>`;
 
-/** @param {FormData} form @param {string[]} rules The routing rules, which have no field in the form. */
-function buildConfiguration(form, rules) {
+/** @param {Draft} draft */
+function buildConfiguration({ stored, values, isChanged }) {
   const field = (/** @type {string} */ tag, /** @type {string} */ name) =>
-    element(tag, inXml(String(form.get(name)).trim()));
-  const content = form.has("host")
-    ? element("RedirectAllRequestsTo", field("HostName", "host") + field("Protocol", "protocol"))
-    : element("IndexDocument", field("Suffix", "index")) +
-      element("ErrorDocument", field("Key", "error")) +
-      element("RoutingRules", rules.join(""));
-  return `<WebsiteConfiguration>${content}</WebsiteConfiguration>`;
+    textElement(tag, isChanged(name) ? values[name].trim() : values[name]);
+  if (values.redirects) {
+    const redirect = element("RedirectAllRequestsTo", field("HostName", "host") + field("Protocol", "protocol"));
+    return element("WebsiteConfiguration", redirect);
+  }
+  return withChildren("WebsiteConfiguration", parse(stored).documentElement, {
+    RedirectAllRequestsTo: "",
+    IndexDocument: element("IndexDocument", field("Suffix", "index")),
+    ErrorDocument: element("ErrorDocument", field("Key", "error")),
+  });
 }
 
-/** @param {{ stored: Configuration }} props */
-function Fields({ stored: { index, error, host, protocol, rules } }) {
-  const [redirects, setRedirects] = useState(host !== "");
-  return html`
-    <${Checkbox} label="Redirect all requests to another host" checked=${redirects} onChange=${setRedirects} />
-    ${
-      redirects
-        ? html`<div key="redirect">
-            <label>Host name <input name="host" required pattern="[^\\/\\s]+" title="A host name without a scheme or path" placeholder="www.example.org" spellcheck="false" defaultValue=${host} /></label>
-            <label>
-              Protocol
-              <select name="protocol">
-                ${["", "https", "http"].map((name) => html`<option value=${name} defaultSelected=${name === protocol}>${name || "same as the request"}</option>`)}
-              </select>
-            </label>
-          </div>`
-        : html`<div key="pages">
-            <label>Index document <input name="index" required defaultValue=${index} /></label>
-            <label>Error document <input name="error" defaultValue=${error} placeholder="none" /></label>
-            ${rules.length > 0 && html`<p class="hint">Saving keeps the website's ${some(rules.length, "routing rule")}.</p>`}
-          </div>`
-    }
-  `;
-}
+/** @param {Draft} draft */
+const Fields = ({ stored, values, field, checkbox }) => html`
+  <label><input ...${checkbox("redirects")} /> Redirect all requests to another host</label>
+  ${
+    values.redirects
+      ? html`<div key="redirect">
+          <label>Host name <input ...${field("host")} required pattern="[^\\/\\s]+" title="A host name without a scheme or path" placeholder="www.example.org" spellcheck="false" /></label>
+          <label>
+            Protocol
+            <select ...${field("protocol")}>
+              ${["", "https", "http"].map((name) => html`<option value=${name}>${name || "same as the request"}</option>`)}
+            </select>
+          </label>
+        </div>`
+      : html`<div key="pages">
+          <label>Index document <input ...${field("index")} required /></label>
+          <label>Error document <input ...${field("error")} placeholder="none" /></label>
+          ${ruleCount(stored) > 0 && html`<p class="hint">Saving keeps the website's ${some(ruleCount(stored), "routing rule")}.</p>`}
+        </div>`
+  }
+`;
+
+/** Asks before a change deletes the routing rules of a configuration. @param {string} text @param {string} button */
+const confirmDeletion = (text, button) =>
+  ruleCount(text) === 0 ||
+  confirmed({
+    title: "Delete the routing rules?",
+    button,
+    body: html`<p>This change deletes the website's ${some(ruleCount(text), "routing rule")}. Only an S3 client can add routing rules.</p>`,
+  });
 
 /** @param {{ bucket: import("./buckets.js").BucketDetails, stored: import("../configuration.js").Document }} props */
 export function Website({ bucket, stored }) {
-  const value = parseWebsite(stored.text);
-  const { dialog, open, close } = useDialog();
-  const { isBusy, isDone, error, act } = useAction();
-  /** An empty body disables the website. @param {string} body */
-  const store = async (body) => {
-    if ((await stored.readAgain()) !== stored.text) {
-      throw new Error("Another client has changed the website settings. Reload the page to see them.");
-    }
-    await stored.save(body);
+  const isOn = stored.text !== "";
+  const { isBusy, error, act } = useAction();
+  const disable = async () => {
+    if (!(await confirmDeletion(stored.text, "Disable"))) return;
+    checkUnchanged(stored.text, await stored.read(), "website");
+    await stored.save("");
   };
-  const save = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const body = buildConfiguration(form, value.rules);
-    if (form.has("host") && value.rules.length) open({ discard: "Redirect all requests", body });
-    else void act(() => store(body));
-  };
-  const disable = () => (value.rules.length ? open({ discard: "Disable", body: "" }) : act(() => store("")));
-  const tag = value.isOn && html`<span class="tag">enabled</span>`;
-  return html`<${SettingCard} title="Website hosting" tag=${tag} isInUse=${value.isOn} error=${error}>
-    ${value.isOn && html`<${WebsiteUrls} bucket=${bucket} />`}
-    ${!value.host && html`<${WebsiteAccess} bucket=${bucket} />`}
-    ${
-      dialog.discard &&
-      html`<${FormDialog} title="Delete the routing rules?" button=${dialog.discard} isDanger=${true} save=${() => store(dialog.body)} onClose=${close}>
-        <p>This change deletes the website's ${some(value.rules.length, "routing rule")}. Only an S3 client can add routing rules.</p>
-      <//>`
-    }
-    <form onSubmit=${save}>
-      <${Fields} key=${stored.text} stored=${value} />
-      <${Problem} error=${error} />
-      <div class="row">
-        <${SaveButton} isBusy=${isBusy} isDone=${isDone} label=${value.isOn ? "Save" : "Enable website"} />
-        ${value.isOn && html`<button type="button" disabled=${isBusy} onClick=${disable}>Disable</button>`}
-      </div>
-    </form>
+  const confirm = (/** @type {string} */ _, /** @type {Draft} */ draft) =>
+    !draft.values.redirects || confirmDeletion(draft.stored, "Redirect all requests");
+  const actions = () =>
+    isOn && html`<button type="button" disabled=${isBusy} onClick=${() => act(disable)}>Disable</button>`;
+  const tag = isOn && html`<span class="tag">enabled</span>`;
+  return html`<${SettingCard} title="Website hosting" tag=${tag} isInUse=${isOn} error=${error}>
+    ${isOn ? html`<${WebsiteUrls} bucket=${bucket} />` : html`<p class="hint">A website serves only the objects that anonymous users can read.</p>`}
+    ${isOn && !fieldsOf(stored.text).redirects && html`<${WebsiteAccess} bucket=${bucket} />`}
+    <${Form}
+      stored=${stored.text}
+      read=${stored.read}
+      isNew=${!isOn}
+      noun="website"
+      fields=${fieldsOf}
+      build=${buildConfiguration}
+      confirm=${confirm}
+      save=${stored.save}
+      button=${isOn ? "Save" : "Enable website"}
+      actions=${actions}
+    >${Fields}<//>
+    <${Problem} error=${error} />
   <//>`;
 }
