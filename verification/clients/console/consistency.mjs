@@ -15,7 +15,8 @@ export function consistencyChecks(page, address, run) {
       const bucket = `modes-${run}`;
       const form = card("Read mode");
       const save = async () => {
-        await Promise.all([page.waitForResponse(/\/consistency$/), button("Save", form).click()]);
+        await button("Save", form).click();
+        await form.getByText("✓ Saved").waitFor();
         return (await details(bucket)).consistency;
       };
       await s3("PUT", bucket);

@@ -167,7 +167,7 @@ export async function checkHealing(page, address) {
   const save = async (/** @type {string} */ button, /** @type {string} */ label, /** @type {string} */ hours) => {
     await page.getByRole("button", { name: button }).click();
     await page.getByLabel(label).fill(hours);
-    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByRole("button", { name: /^(Save|Turn on)$/ }).click();
   };
   await go("/cluster");
   await save("Set period…", "Hours offline", "12");

@@ -28,6 +28,7 @@ export function settingChecks(page, address, run) {
     await button("Save", card("Bucket policy")).click();
     await card("Bucket policy").getByText("✓ Saved").waitFor();
   };
+  const question = page.getByRole("dialog", { name: "Delete data automatically?" });
   const deletePolicy = () => s3("DELETE", BUCKET, "", { query: { policy: "" } });
 
   return {
@@ -41,7 +42,7 @@ export function settingChecks(page, address, run) {
       await button("Save", dialog).click();
       await dialog.getByText("0 of 1 object").waitFor();
       await assert.rejects(setting("lifecycle"));
-      await button("Back").click();
+      await button("Cancel", question).click();
       await fill({ "Days until objects": "60" });
       await button("Save", dialog).click();
       await button("Save and apply rule").click();
@@ -76,6 +77,8 @@ export function settingChecks(page, address, run) {
       await dialog.getByLabel("Enabled").check();
       await button("Save", dialog).click();
       await dialog.getByText("1 of 2 objects").waitFor();
+      await page.keyboard.press("Escape");
+      await question.waitFor({ state: "detached" });
       await page.keyboard.press("Escape");
       await closed();
     },

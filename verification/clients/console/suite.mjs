@@ -4,10 +4,12 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 
+import { accessChecks } from "./access.mjs";
 import { open, portray, signedIn } from "./browser.mjs";
 import { bulkChecks } from "./bulk.mjs";
 import { consistencyChecks } from "./consistency.mjs";
 import { dataChecks } from "./data.mjs";
+import { formChecks } from "./forms.mjs";
 import { identityChecks } from "./identity.mjs";
 import { incidentChecks } from "./incident.mjs";
 import { itemChecks } from "./items.mjs";
@@ -204,7 +206,7 @@ const checks = {
     await notice.waitFor({ state: "detached" });
 
     await page.getByRole("link", { name: "Sharing" }).click();
-    await page.getByText("The bucket policy grants access to anonymous users.").waitFor();
+    await page.locator("section").filter({ hasText: "Anonymous users can:" }).getByText("read under site/").waitFor();
     await button("Make private").click();
     await page.getByRole("alert").getByText("policy").waitFor();
     await portray(page, "public");
@@ -244,6 +246,10 @@ const checks = {
   ...notificationChecks(page, CONSOLE, RUN),
 
   ...incidentChecks(browser, page, CONSOLE, RUN),
+
+  ...formChecks(browser, page, CONSOLE, RUN),
+
+  ...accessChecks(page, CONSOLE, RUN),
 
   ...identityChecks(browser, page, CONSOLE, RUN),
 
