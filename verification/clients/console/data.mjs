@@ -190,6 +190,27 @@ export function dataChecks(page, address, run) {
       );
     },
 
+    "a stopped deletion says that objects remain, and continues": async () => {
+      await Promise.all([put("drop/dir/file", "file"), put("drop/single", "single")]);
+      await open("drop/");
+      await page.getByRole("checkbox", { name: "single" }).check();
+      await onSelection("Delete 2 items", "dir/");
+      await page.route(
+        /\?delete/,
+        (route) =>
+          button("Stop")
+            .click()
+            .then(() => route.fallback()),
+        { times: 1 },
+      );
+      await button("Delete", dialog).click();
+      await dialog.getByText("Stopped after 1 object.").waitFor();
+      assert.deepEqual(await keys("drop/"), ["drop/dir/file"]);
+      await button("Continue deleting").click();
+      await closed();
+      assert.deepEqual(await keys("drop/"), []);
+    },
+
     "renaming a folder that a search found renames its objects too": async () => {
       await Promise.all([put("found/dir/", ""), put("found/dir/file", "file")]);
       await open("found/");
@@ -213,6 +234,22 @@ export function dataChecks(page, address, run) {
       for (const text of ["There is nothing to restore.", "No history exists", "early/file"]) {
         await dialog.getByText(text).waitFor();
       }
+    },
+
+    "an undelete that cannot copy removes the delete marker only on request": async () => {
+      await put("stuck/file", "content");
+      await s3("DELETE", BUCKET, "stuck/file");
+      await open("stuck/");
+      await page.getByRole("switch", { name: "Show deleted objects" }).check();
+      await button("Undelete file").click();
+      // This is the response for an object with a customer-provided key.
+      await page.route(/stuck\/file\?versionId=[0-9a-f]+$/, (route) => route.fulfill({ status: 400 }), { times: 1 });
+      await button("Undelete", dialog).click();
+      await dialog.getByText("SSE-C").waitFor();
+      assert.deepEqual(await keys("stuck/"), []);
+      await button("Remove delete markers").click();
+      await closed();
+      assert.equal(await get("stuck/file"), "content");
     },
 
     "undeleting a folder keeps its deletion in the history": async () => {

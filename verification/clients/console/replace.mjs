@@ -209,10 +209,10 @@ export async function loseAndReplace(browser, program) {
     await button("Apply").click();
     await page.getByText("Stop the old node").waitFor();
     await page.getByRole("main").getByRole("link", { name: "Cluster", exact: true }).click();
-    await verdict(/of zone cellar has handed over all its data. You can stop it now/);
+    await verdict(/in zone cellar, has handed over all its data. You can stop it now/);
     assert.equal(await button("Assign role…").count(), 0);
     await cellar.kill();
-    await verdict(/of zone cellar was removed, and is offline. You can forget it/);
+    await verdict(/in zone cellar, was removed, and is offline. You can forget it/);
     await page.goBack();
     await finish();
     await checkCoding(page, first.console);

@@ -1,8 +1,9 @@
 // The progress of a node's removal, and when the node may be stopped.
 
-import { called, isUp } from "../health.js";
+import { isUp } from "../health.js";
 import { percent } from "../text.js";
 import { html, Name } from "../ui.js";
+import { NodeName } from "./zones.js";
 
 /**
  * @typedef {import("../health.js").Node} Node
@@ -14,7 +15,7 @@ import { html, Name } from "../ui.js";
 export function Leaving({ node, layout, status }) {
   const { text, isSafe } = nextStep(node, layout, status);
   return html`<p class="notice ${isSafe ? "" : "warning"}" role="status">
-    Node <strong><${Name} text=${called(node)} /></strong> of zone <strong><${Name} text=${node.former_zone ?? ""} /></strong> ${text}
+    Node <${NodeName} node=${node} />, formerly in zone <strong><${Name} text=${node.former_zone ?? ""} /></strong>, ${text}
   </p>`;
 }
 
