@@ -111,6 +111,15 @@ impl Owners {
         active.any(|replicas| replicas.survivors.contains(place))
     }
 
+    /// Whether each active layout has a quorum that includes none of these copies of one row.
+    pub(super) fn has_quorum_without(&self, places: &[Place]) -> bool {
+        let partitions = places.iter().filter_map(|place| self.active.get(&place.partition));
+        partitions.flatten().all(|replicas| {
+            let others = replicas.survivors.iter().filter(|place| !places.contains(place));
+            others.count() >= replicas.quorum
+        })
+    }
+
     /// The active layouts of a block's partition.
     pub(super) fn layouts_of_block(&self, block: BlockName) -> impl Iterator<Item = &Layout> {
         let partition = self

@@ -17,7 +17,7 @@ use super::versions::Versions;
 /// Decides whether data is in use.
 struct Usage<'a> {
     versions: Versions<'a>,
-    /// The object keys of which a row has lost its metadata.
+    /// The object keys of which a row is unreadable.
     damaged_keys: BTreeSet<RowKey>,
     /// Whether a layout was forced, and an object that has lost data remains. It may need any absent part.
     has_incomplete_object: bool,
@@ -41,11 +41,19 @@ impl Removals {
         files
     }
 
-    /// Describes a reference, with the copies of the row that it names.
+    /// Describes a reference, with the copies of the row that it names, and of the other rows of its object key.
     pub(crate) fn describe_reference(&self, reference: &BlockReference) -> String {
         let state = self.lock();
-        let keys = state.rows.keys_in_all_shards(&reference.owner.key);
-        let copies = String::from_iter(keys.iter().map(|key| state.describe_copies(key)));
+        let mut keys = BTreeSet::from_iter(state.rows.keys_in_all_shards(&reference.owner.key));
+        if shard_of_row(&reference.owner.key).is_some() {
+            let object = object_key_of(&reference.owner.key);
+            let rows = state.rows.keys().filter(|key| shard_of_row(key).is_some());
+            keys.extend(rows.filter(|key| object_key_of(key) == object).cloned());
+        }
+        let copies = String::from_iter(
+            keys.iter()
+                .map(|key| format!("\n{}{}", key.escape_ascii(), state.describe_copies(key))),
+        );
         let owner = reference.owner.key.escape_ascii();
         let bucket = shard_of_row(&reference.owner.key).map(|bucket| Address::bucket(bucket).key);
         let bucket = bucket.map(|key| format!("\nthe row of its bucket{}", state.describe_copies(&key)));
@@ -60,7 +68,7 @@ impl Removals {
 impl<'a> Usage<'a> {
     fn of(versions: Versions<'a>) -> Self {
         let keys = || versions.rows.keys().filter(|key| shard_of_row(key).is_some());
-        let damaged_rows = keys().filter(|key| versions.has_lost_metadata(key));
+        let damaged_rows = keys().filter(|key| versions.is_unreadable(key));
         let damaged_keys = BTreeSet::from_iter(damaged_rows.map(|key| object_key_of(key)));
         let is_incomplete = |key: &RowKey| versions.has_incomplete_object(key);
         let is_forced = versions.owners.epoch().0 > 0;
@@ -100,7 +108,7 @@ impl<'a> Usage<'a> {
         let upload = versions.rows.upload_of(key);
         let has_absent_row = !has_row || upload.is_some_and(|upload| !is_stored(upload));
         upload.is_some_and(is_key_damaged)
-            || versions.has_lost_metadata(key)
+            || versions.is_unreadable(key)
             || has_absent_row && self.has_incomplete_object
     }
 

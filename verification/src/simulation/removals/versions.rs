@@ -194,6 +194,13 @@ impl Versions<'_> {
         }
     }
 
+    /// Whether no quorum can read a row, because its metadata is lost or too many of its copies are corrupt.
+    pub(super) fn is_unreadable(&self, key: &[u8]) -> bool {
+        let corrupt = self.rows.of(key).filter(|(_, copy)| copy.is_corrupt);
+        let corrupt = Vec::from_iter(corrupt.map(|(place, _)| *place));
+        self.has_lost_metadata(key) || !self.owners.has_quorum_without(&corrupt)
+    }
+
     /// Whether the bucket of a key exists, and its shard map routes the key to the shard whose ID it has.
     fn is_served(&self, object: &VersionedKey) -> bool {
         let bucket = self.rows.bucket_of(object.bucket);
