@@ -138,7 +138,7 @@ export function settingChecks(page, address, run) {
       for (const part of [routing, "404.html", "i.html"]) assert.ok(stored.includes(part), `${part} in ${stored}`);
       await button("Disable", website).click();
       await button("Disable", dialog).click();
-      await closed();
+      await button("Enable website").waitFor();
       await assert.rejects(setting("website"));
     },
 

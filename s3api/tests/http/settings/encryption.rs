@@ -343,6 +343,23 @@ async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
 }
 
 #[tokio::test]
+async fn default_key_is_verified_only_on_request() {
+    let server = start().await;
+    let encryption = "/bucket?encryption";
+    let method = "aws:kms</SSEAlgorithm><KMSMasterKeyID>later</KMSMasterKeyID>";
+    let document = DEFAULT.replace("AES256</SSEAlgorithm>", method);
+    let verified = || {
+        let request = Request::new("PUT", encryption).body(document.clone());
+        request.header("x-trellis-verify-key", "true")
+    };
+    verified().send(&server).await.expect(400, "KMS.NotFoundException");
+    assert_eq!(server.get(encryption).await.status, 404);
+    server.put(encryption, document.clone()).await.expect(200, "");
+    server.store.rotate("later");
+    verified().send(&server).await.expect(200, "");
+}
+
+#[tokio::test]
 async fn old_objects_stay_readable_when_keys_are_rotated() {
     let server = start().await;
     for sse in [Sse::S3, Sse::Kms] {

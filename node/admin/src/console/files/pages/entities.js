@@ -21,10 +21,15 @@ export const textOf = (form, field) => String(form.get(field) ?? "").trim();
  */
 export function entityForm(collection, noun, name, select) {
   const title = name ? html`Edit the ${noun} <${Name} text=${name} />` : `New ${noun}`;
-  if (name) return { title, noun, read: () => admin("GET", pathOf(collection, name)).then(select) };
-  const read = (/** @type {import("../form.js").Values} */ values) =>
-    admin("GET", pathOf(collection, values.name.trim())).catch(nullOn(404));
-  return { title, noun, read, stored: null };
+  const find = (/** @type {string} */ name) => admin("GET", pathOf(collection, name)).catch(nullOn(404));
+  if (!name)
+    return { title, noun, stored: null, read: (/** @type {Draft["values"]} */ values) => find(values.name.trim()) };
+  const read = async () => {
+    const item = await find(name);
+    if (!item) throw new Error(`Another client has deleted this ${noun}. Reload the page to see the change.`);
+    return select(item);
+  };
+  return { title, noun, read };
 }
 
 /** @param {string[]} from @param {string[]} to */
