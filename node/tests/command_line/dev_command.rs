@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 
-use super::support::{Process, text, trellis};
+use super::support::{Process, text};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_trellis");
 
@@ -80,7 +80,7 @@ fn command_keeps_its_streams_and_its_exit_status() {
     let input = fixture.path().join("input");
     fs::write(&input, "content").unwrap();
     let script = "s3 media/a -X PUT --data-binary @-; s3 media/a; echo problem >&2; exit 7";
-    let mut command = fixture.dev(&["--nodes", "3", "--log", "error"], script);
+    let mut command = fixture.dev(&["--nodes", "3"], script);
     let result = run(command.stdin(fs::File::open(&input).unwrap()));
     assert_eq!(result, (Some(7), "content".to_owned(), "problem\n".to_owned()));
     assert_eq!(
@@ -93,7 +93,12 @@ fn command_keeps_its_streams_and_its_exit_status() {
         assert_eq!(code, Some(expected), "{errors}");
         assert!(errors.contains(&format!("cannot run {program}")), "{errors}");
     }
-    assert_eq!(run(&mut trellis(&["dev", "true"])).0, Some(2));
+    for argument in ["true", "--"] {
+        let mut command = fixture.command(BINARY);
+        command.args(["dev", "--s3", "127.0.0.1:0", argument]);
+        let mut process = Process::spawn(&mut command, &fixture.path().join("log"));
+        assert_eq!(process.wait_for_exit().code(), Some(2), "{argument}");
+    }
     fixture.assert_cleaned_up();
 }
 

@@ -25,7 +25,7 @@ use crate::CliResult;
 use crate::start::dev::{DevCluster, DevOptions, NODES_MAX, S3_PORT};
 use crate::start::dev_space;
 use crate::start::node::Settings;
-use crate::terminal::admin::{DATA_VARIABLE, default_data, path_variable};
+use crate::terminal::admin::{DATA_VARIABLE, default_data, exit_with_usage_error, path_variable};
 use crate::terminal::durations::{SECONDS, count_or_duration};
 use crate::terminal::output::{Exit, note, print_line, quoted};
 use command::Supervisor;
@@ -107,6 +107,10 @@ impl Dev {
     pub(crate) fn run(self) -> CliResult {
         match self.command.split_first() {
             Some((program, arguments)) => self.run_command(program, arguments),
+            // An empty variable in a script must not start a server that never exits.
+            None if std::env::args_os().any(|argument| argument == "--") => {
+                exit_with_usage_error("specify a command after `--`, as in `trellis dev -- pytest`")
+            }
             None => self.run_until_stopped(),
         }
     }
@@ -119,8 +123,8 @@ impl Dev {
     }
 
     fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> CliResult {
-        // Audit entries would mix with the command's output.
-        self.log.start("warn", LogFormat::Human)?;
+        // The log mixes with the command's output, and nodes warn about each other when they stop.
+        self.log.start("error", LogFormat::Human)?;
         // The handlers come first, so that no signal leaves the directory behind.
         let mut supervisor = Supervisor::listen()?;
         let mut run_in = |data_dir: PathBuf| -> Result<u8, Failure> {
