@@ -326,6 +326,8 @@ async function recover() {
   await page.unrouteAll({ behavior: "ignoreErrors" });
   for (const context of browser.contexts()) if (context !== page.context()) await context.close();
   await page.evaluate(() => {
+    // A dialog with a new secret reopens unless it is closed with its button.
+    for (const done of document.querySelectorAll("dialog button")) if (done.textContent === "Done") done.click();
     for (const open of document.querySelectorAll("dialog")) open.close();
   });
 }

@@ -151,6 +151,7 @@ export function versionChecks(browser, page, address, run) {
       await s3("DELETE", BUCKET, "many-more");
       await go(`${BUCKET}/sharing`);
       const { key, secret } = await shareWithApplication("reader");
+      await button("Done").click();
       const { page: tab, errors } = await signedIn(browser, address, { key, secret });
       await tab.getByRole("link", { name: BUCKET }).click();
       await showDeleted(tab);
@@ -179,7 +180,7 @@ export function versionChecks(browser, page, address, run) {
       await page.reload();
       await go(`${bucket}/sharing`);
       const credentials = await shareWithApplication("writer");
-      await page.reload();
+      await button("Done").click();
       await submit({ click: () => page.getByLabel(/^Permissions of .*writer/).selectOption("allow-write") });
       const { page: tab } = await signedIn(browser, address, credentials);
       await tab.getByRole("link", { name: bucket }).click();
