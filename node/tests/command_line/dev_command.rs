@@ -146,7 +146,7 @@ fn command_sees_only_the_fresh_store() {
 fn concurrent_runs_have_separate_stores() {
     let fixture = Fixture::new();
     let script = r#"s3 media/outer -X PUT -d 1
-        "$BINARY" dev -- sh -c '"$BINARY" bucket create inner'
+        "$BINARY" dev -- sh -c '"$BINARY" bucket create inner --owner dev'
         s3 ''"#;
     let (code, output, errors) = run(&mut fixture.dev(&[], script));
     assert_eq!(code, Some(0), "{errors}");
