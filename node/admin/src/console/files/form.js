@@ -1,6 +1,6 @@
 // The form for everything that is stored: it changes only what the user has changed, and never overwrites another client's change.
 
-import { Dialog, html, Problem, useAction, useLoad } from "./ui.js";
+import { Dialog, html, ignoreRepeatedClick, Problem, useAction, useLoad } from "./ui.js";
 import { useEffect, useRef, useState } from "./vendor/hooks.mjs";
 
 /**
@@ -135,7 +135,7 @@ function LoadedForm(props) {
   };
   const isSaved = !editing && savedJson === JSON.stringify(stored);
   const isDisabled = isBusy || canSave?.(draft) === false;
-  return html`<form ref=${element} onSubmit=${submit}>
+  return html`<form ref=${element} onSubmit=${submit} onClickCapture=${ignoreRepeatedClick}>
     ${children(draft)}
     <${Problem} error=${error} />
     ${

@@ -2,7 +2,7 @@
 
 import { checkUnchanged } from "../form.js";
 import { admin, Refused } from "../session.js";
-import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { FormDialog, html, ignoreRepeatedClick, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
 
 /**
  * @typedef {import("./buckets.js").BucketSummary} BucketSummary
@@ -109,7 +109,7 @@ export function PublicAccess({ bucket, reload }) {
   const isOpen =
     exposure && (exposure.anonymous.length + exposure.public_through.length > 0 || exposure.public_object !== null);
   const isRestricted = bucket.blocks_public_access;
-  return html`<section class="card public">
+  return html`<section class="card public" onClickCapture=${ignoreRepeatedClick}>
     <h2>Public access ${isOpen && html`<span class="tag warning">public</span>`}</h2>
     <div role="status">${exposure ? html`<${Statements} exposure=${exposure} />` : !unknown && html`<p class="hint">Checking…</p>`}</div>
     <${Problem} error=${error ?? unknown} />

@@ -2,7 +2,7 @@
 
 import { checkUnchanged } from "../form.js";
 import { admin } from "../session.js";
-import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { FormDialog, html, ignoreRepeatedClick, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
 import { liveRights, loadBucket } from "./buckets.js";
 import { describeAccess, PublicAccess, SEARCH_TIMEOUT_MS } from "./exposure.js";
 import { ShareDialog } from "./share.js";
@@ -49,7 +49,7 @@ export function Sharing({ me, bucket, status }) {
       <button type="button" class="primary" onClick=${() => open({ share: true })}>Share with someone</button>
     </div>
     <${Problem} error=${failed ?? error} />
-    <div class="scroll"><table>
+    <div class="scroll"><table onClickCapture=${ignoreRepeatedClick}>
       <thead><tr><th>Access key</th><th>Permissions</th><th><span class="unseen">Actions</span></th></tr></thead>
       <tbody>
         <tr>
