@@ -96,9 +96,12 @@ export function dataChecks(page, address, run) {
       await button("Replace", line(paths[0])).click();
       await panel.getByText("1 of 3 files uploaded").waitFor();
       await secondClick(button("Replace", line(paths[1])));
+      await put(paths[2], "concurrent");
+      await button("Replace", line(paths[2])).click();
+      await line(paths[2]).getByText("has changed since you were asked").waitFor();
       await button("Skip all").click();
       await uploaded("1 file");
-      assert.deepEqual(await Promise.all(paths.map(get)), ["new", "old", "old"]);
+      assert.deepEqual(await Promise.all(paths.map(get)), ["new", "old", "concurrent"]);
     },
 
     "an upload stores no Cache-Control, and a search finds it by its media type": async () => {

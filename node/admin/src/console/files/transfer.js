@@ -11,8 +11,8 @@ import { nullOn } from "./versions.js";
 
 /**
  * @typedef {import("./listing.js").Entry} Entry
- * @typedef {{ from: string, to: string, replaces?: string, isSameContent?: boolean }} Step `replaces` is the ETag of an object
- *   at the destination.
+ * @typedef {{ from: string, to: string, replaces?: string, isSameContent?: boolean, hasChanged?: boolean }} Step `replaces` is the ETag of an object
+ *   at the destination. `hasChanged`: it is not the one whose replacement the user confirmed.
  * @typedef {{ action: "Rename" | "Move" | "Copy", bucket: string, toBucket: string, entries: (Entry & { to: string })[],
  *   isResumed?: boolean }} Transfer `isResumed`: an earlier page has done an unknown part of it.
  * @typedef {import("./unfinished.js").Remainder<Step> & { done: number, conflicts: Step[] }} Outcome
@@ -118,7 +118,8 @@ async function runStep({ action, bucket, toBucket, isResumed }, { from, to, repl
     const isSameContent = existing.get("etag") === stored.get("etag");
     // A move asks even then, because the original may have other tags or metadata, and is deleted.
     const wasCopied = isResumed && isSameContent && !isMove;
-    if (!isSameFolder && !wasCopied) return { from, to, replaces: existing.get("etag") ?? "", isSameContent };
+    if (!isSameFolder && !wasCopied)
+      return { from, to, replaces: existing.get("etag") ?? "", isSameContent, hasChanged: Boolean(replaces) };
   }
   if (isMove) await removeSource(bucket, from, stored);
   return null;

@@ -30,6 +30,7 @@ const TRIES = 4;
 const TOLD_EVERY_MS = 150;
 const REMEMBERED = "trellis-upload:";
 const CONFLICTS = {
+  changed: "The object has changed since you were asked, so it was not replaced.",
   equal: "An object with this key already exists. Its content is the same.",
   different: "An object with this key already exists. Its content is different.",
   unknown: "An object with this key already exists. Its content may be different.",
@@ -169,8 +170,16 @@ async function run(upload) {
     upload.sent = upload.file.size;
     set("done");
   } catch (error) {
-    if (error instanceof Refused && error.status === 412) set("exists", CONFLICTS.unknown);
-    else set("stopped", error instanceof Error ? error.message : String(error));
+    // `If-Match` fails with NoSuchKey if the object was deleted.
+    const isConflict = error instanceof Refused && (error.status === 412 || error.code === "NoSuchKey");
+    if (isConflict) {
+      const reason = upload.replaces ? CONFLICTS.changed : CONFLICTS.unknown;
+      upload.replaces = false;
+      upload.existing = await headersOf(pathOf(upload.bucket, upload.key), stop.signal).catch(() => upload.existing);
+      set("exists", reason);
+    } else {
+      set("stopped", error instanceof Error ? error.message : String(error));
+    }
     // Other parts may still be on their way.
     stop.abort();
   }
@@ -355,8 +364,15 @@ async function typeOf({ file }) {
   return type ? { "content-type": type } : {};
 }
 
-/** @param {Upload} upload @returns {Texts} */
-const conditionOf = ({ replaces }) => (replaces ? {} : { "if-none-match": "*" });
+/** A replacement applies only to the object that the user was asked about, if that could be read.
+ * @param {Upload} upload @returns {Texts}
+ */
+function conditionOf({ replaces, existing }) {
+  if (!replaces) return { "if-none-match": "*" };
+  // A proxy that compresses responses marks the ETag as weak.
+  const etag = existing?.get("etag")?.replace(/^W\//, "");
+  return etag ? { "if-match": etag } : {};
+}
 
 /** The name under which the upload's ID is stored. @param {Upload} upload */
 const nameOf = ({ bucket, key, file }) =>

@@ -199,6 +199,7 @@ function Result({ transfer: { action, toBucket }, outcome, versioning }) {
       conflicts.length > 0 &&
       html`<p class="notice warning" role="alert">The destination already has ${some(conflicts.length, "object")} with the same key:</p>
         <${Names} names=${conflicts.map(({ to, isSameContent }) => `${toBucket}/${to}${isSameContent ? " (same content)" : ""}`)} />
+        ${conflicts.some(({ hasChanged }) => hasChanged) && html`<p><strong>The destination has changed since you were asked, so it was not replaced.</strong></p>`}
         <p>Replacing an object also replaces its encryption, tags, metadata, annotations and ACL.</p>
         <${Recovery} status=${versioning} />`
     }

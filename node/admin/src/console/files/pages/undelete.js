@@ -59,6 +59,7 @@ export function UndeleteDialog({ bucket, keys, folders = [], onDone, onClose }) 
         ${bytes(COPY_OBJECT_MAX_BYTES)}.
       </p>`
     }
+    ${!remainder && html`<p>An object keeps its ACL, so one that was public or shared is so again.</p>`}
     ${
       offersRemoval &&
       html`<p class="notice warning">
