@@ -214,7 +214,7 @@ export function dataChecks(page, address, run) {
       assert.deepEqual(await keys("drop/"), []);
     },
 
-    "renaming a folder that a search found renames its objects too": async () => {
+    "a folder that a search found is renamed whole, and its deletion says that only the marker goes": async () => {
       await Promise.all([put("found/dir/", ""), put("found/dir/file", "file")]);
       await open("found/");
       await page.getByLabel("Search scope").selectOption("subfolders");
@@ -225,6 +225,12 @@ export function dataChecks(page, address, run) {
       await button("Rename", dialog).click();
       await closed();
       assert.deepEqual(await keys("found/"), ["found/renamed/", "found/renamed/file"]);
+      await page.getByRole("searchbox").fill("renamed");
+      await onSelection("Delete 1 item", "renamed/");
+      await dialog.getByText("the objects in the folder stay").waitFor();
+      await button("Delete", dialog).click();
+      await closed();
+      assert.deepEqual(await keys("found/"), ["found/renamed/file"]);
     },
 
     "a restore to a time before versioning leaves an overwritten object alone": async () => {

@@ -84,6 +84,13 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
         : html`<${Names} names=${names} />${folders.length > 0 && html`<p>All objects in the selected folders are deleted.</p>`}`
     }
     ${
+      keys.some((key) => key.endsWith("/")) &&
+      html`<p class="notice warning">
+        For a search result that ends in a slash, only the folder's marker is deleted, and the objects in the folder stay. To
+        delete those too, clear the search and select the folder.
+      </p>`
+    }
+    ${
       loaded?.state?.status &&
       !isWholeBucket &&
       names.some(exists) &&
