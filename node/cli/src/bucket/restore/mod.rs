@@ -30,8 +30,8 @@ const INTERRUPTED: u8 = 130;
 /// new current version, and hides objects that did not exist then behind delete markers. It copies no block data and removes no
 /// version, so another restore can undo it. To resume an interrupted restore, run it again with the timestamp that it printed.
 ///
-/// A permanently deleted version cannot be restored. Its key gets the next older version or, if there is none, is hidden. A key whose
-/// oldest version was written after that time, and without versioning, is skipped, because its earlier state is unknown.
+/// A permanently deleted version cannot be restored. Its key gets the next older version or, if there is none, is hidden. A key with
+/// only later versions, one of them written without versioning, is skipped, because its earlier state is unknown.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -4,8 +4,8 @@ use std::ops::Bound;
 
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
+use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::Page;
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 use trellis_spec::register::Fetch;
@@ -20,15 +20,15 @@ pub(super) struct KeyHistory {
     pub(super) current: ListedVersion,
     /// The newest existing version that was written at or before that time.
     pub(super) earlier: Option<ListedVersion>,
-    /// Whether the oldest version that was listed is the null version.
-    is_oldest_null: bool,
+    /// Whether the key has a null version. It is valid only if there is no `earlier` version.
+    has_null_version: bool,
 }
 
 impl KeyHistory {
     /// Whether the key's state at that time is unknown. A null version replaces its predecessor without a trace, so a
     /// later one does not show that the key did not exist.
     pub(super) fn is_unknown(&self) -> bool {
-        self.earlier.is_none() && self.is_oldest_null
+        self.earlier.is_none() && self.has_null_version
     }
 }
 
@@ -43,26 +43,22 @@ pub(super) async fn scan(
     limit: usize,
     ambiguous: &mut Vec<AmbiguousVersion>,
 ) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
-    // The previous page may have ended within a key, and then had only versions of it that are too new.
-    let resumed = match &from {
-        VersionBound::After(key, last_listed) => {
-            let current = current_version(store, bucket, prefix, key).await?;
-            current.map(|current| (current, last_listed.clone()))
-        }
-        VersionBound::Key(_) => None,
-    };
-    let scan = VersionScan::new(prefix.to_owned(), from, limit);
-    let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
     let mut keys = Vec::new();
-    if let Some((current, last_listed)) = resumed {
-        let has_older = entries.first().is_some_and(|first| first.key == current.key);
-        let is_oldest_null = !has_older && is_null_version(store, bucket, &current.key, &last_listed).await?;
+    if let VersionBound::After(key, _) = &from
+        && let Some(current) = current_version(store, bucket, prefix, key).await?
+    {
+        // The previous page ended within this key, and had only versions that are too new.
+        let null_id = Some(stored_id(&VersionId::null())?);
+        let versions = &store.objects.versions;
+        let null_version = versions.find(bucket, &current.key, null_id, Fetch::Metadata).await?;
         keys.push(KeyHistory {
             current,
             earlier: None,
-            is_oldest_null,
+            has_null_version: null_version.is_some(),
         });
     }
+    let scan = VersionScan::new(prefix.to_owned(), from, limit);
+    let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
     for version in entries {
         let last = keys.last_mut().filter(|last| last.current.key == version.key);
         if last.as_ref().is_some_and(|last| last.earlier.is_some()) {
@@ -85,16 +81,16 @@ pub(super) async fn scan(
             });
         }
         let earlier = has_existed.then(|| version.clone());
-        let is_oldest_null = version.version.is_null();
+        let is_null = version.version.is_null();
         match last {
             Some(last) => {
                 last.earlier = earlier;
-                last.is_oldest_null = is_oldest_null;
+                last.has_null_version |= is_null;
             }
             None => keys.push(KeyHistory {
                 current: version,
                 earlier,
-                is_oldest_null,
+                has_null_version: is_null,
             }),
         }
     }
@@ -136,21 +132,6 @@ async fn existed_at(
     let found = found.await?;
     let object = found.as_ref().and_then(|found| found.body.object());
     Ok(object.is_none_or(|object| written_ms(object) <= time.ms()))
-}
-
-/// Whether the position at which a listing resumes is that of the null version. It is a stamp even then.
-async fn is_null_version(
-    store: &ClusterStore,
-    bucket: &BucketInfo,
-    key: &ObjectKey,
-    position: &VersionId,
-) -> Result<bool, StoreError> {
-    let stamp = stored_id(position)?.stamp();
-    let null_id = stored_id(&VersionId::null())?;
-    let found = store.objects.versions.find(bucket, key, Some(null_id), Fetch::Metadata);
-    Ok(found
-        .await?
-        .is_some_and(|null_version| Some(null_version.stamp) == stamp))
 }
 
 async fn current_version(

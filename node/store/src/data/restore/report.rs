@@ -54,7 +54,8 @@ pub struct RestoreTotals {
     pub hide: RestoreGroup,
     /// Objects that did not exist at that time, and stay because of `keep_newer`.
     pub keep: RestoreGroup,
-    /// Keys that are left alone, because their oldest version is a later null version, which may have replaced an object.
+    /// Keys that are left alone, because they have only later versions, including a null version, which
+    /// may have replaced an object.
     #[serde(default)]
     pub no_history: RestoreGroup,
     /// Objects that have not changed since that time, or are already restored.

@@ -201,7 +201,7 @@ function Summary({ report }) {
     ${
       Boolean(report.groups.no_history?.objects) &&
       html`<p class="notice warning">
-        No history exists for objects whose oldest version was written after that time, while versioning was not enabled.
+        No history exists for objects that have only later versions, one of them written while versioning was not enabled.
         They may have existed with other content, so the restore does not change them.
       </p>`
     }

@@ -49,3 +49,32 @@ fn check_null_versions(state: Versioning) {
         }
     });
 }
+
+#[test]
+fn key_whose_null_version_was_replaced_during_a_suspension_is_left_alone() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        // The number of versions below the new null version. The second key's versions span two pages.
+        let keys = [("a", 1), ("b", PAGE_VERSIONS)];
+        for (name, _) in keys {
+            cluster.put(name, b"old").await.unwrap();
+        }
+        let request = cluster.restore_point().await;
+        let set = async |state: Versioning| cluster.store_setting(Setting::Versioning, state.document()).await;
+        set(Versioning::Enabled).await;
+        for (name, versions) in keys {
+            for _ in 0..versions {
+                cluster.put(name, b"versioned").await.unwrap();
+            }
+        }
+        set(Versioning::Suspended).await;
+        for (name, _) in keys {
+            cluster.put(name, b"new").await.unwrap();
+        }
+        set(Versioning::Enabled).await;
+
+        let restored = cluster.restore_all(&request).await;
+        assert_eq!(restored.totals.no_history, group(6, &["a", "b"]));
+        assert_eq!(restored.totals.changes(), 0);
+    });
+}
