@@ -2,13 +2,13 @@
 //!
 //! A *mutant* is a protocol with one *guard*, a condition that its safety depends on, disabled; the code calls that a
 //! *flaw*. The protocol rules take their disabled guards as a type parameter, so the symbol names in a binary reveal
-//! which variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `Without`.)
+//! which variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `MutantRules`.)
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 /// The type of the node's rules, as it appears in mangled symbol names.
-const NODE_RULES: &str = "seeded..NodeRules";
+const NODE_RULES: &str = "9NodeRules";
 
 /// The names of the guards that `spec` can disable.
 fn flaws() -> BTreeSet<&'static str> {
@@ -39,11 +39,7 @@ fn in_binary<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
 
 #[test]
 fn binary_contains_no_mutants_or_seeded_bugs() {
-    let rules = if cfg!(debug_assertions) {
-        NODE_RULES
-    } else {
-        "flaw..Sound"
-    };
+    let rules = if cfg!(debug_assertions) { NODE_RULES } else { "5Sound" };
     assert!(
         !in_binary([rules]).is_empty(),
         "the binary has no symbols, so this test cannot check it"
@@ -52,7 +48,7 @@ fn binary_contains_no_mutants_or_seeded_bugs() {
     let variables = ["TRELLIS_SEEDED_BUG", "TRELLIS_CLOCK_SKEW_MS", "promises-forgotten"];
     assert_eq!(in_binary(variables), BTreeSet::new());
     // The linker omits `seeded::select`, because nothing in the binary calls it.
-    let symbols = ["trellis_model", "rules..Without", "6seeded6select17h"];
+    let symbols = ["trellis_model", "11MutantRules", "6seeded6select"];
     assert_eq!(in_binary(symbols), BTreeSet::new());
     let flaws = flaws();
     assert!(flaws.len() >= 25, "{flaws:?}");
