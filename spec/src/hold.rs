@@ -8,12 +8,15 @@
 //! rest.
 //!
 //! - A delayed request waits only for the holds that preceded it, so a stream of readers cannot starve a writer.
-//! - A holder never waits, so holds cannot deadlock. Its prepare is rejected while an older operation holds the key, so
-//!   the oldest holder always finishes.
+//! - A holder never waits for a hold. Its prepare is rejected while an older operation holds the key, so the oldest
+//!   holder always finishes.
+//! - A holder can wait for a [reservation](crate::reservation). A write that may have one on any replica therefore
+//!   never waits for a hold: it is served if this replica has reserved its stamp, and is rejected otherwise.
 //!
 //! Holds only delay or reject requests, as the network may. No result depends on them, and they are kept only in
 //! memory.
 
+use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -23,6 +26,7 @@ use crate::flaw::{Flaw, Rules};
 use crate::gate::Gate;
 use crate::peer::{Call, CallReply};
 use crate::register::{Audience, Reply, Request};
+use crate::reservation::Effect;
 use crate::row::{RowKey, VersionedKey};
 use crate::stamp::Stamp;
 use crate::version::{self, Response, RowId, VersionId};
@@ -45,8 +49,35 @@ pub enum Admission {
     Serve,
     /// Serve the request once [`Holds::blocked_until`] returns `None` for this ticket.
     Delay(Ticket),
-    /// Reply with a [`rejection`], because an older operation holds the key.
+    /// Reply with a [`rejection`], because the request must neither be served nor wait.
     Reject,
+}
+
+/// The kind of request that carries a new ballot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    /// A request whose operation has no reservation elsewhere: a prepare, a plain write, or a reservation at this
+    /// replica alone.
+    Plain,
+    /// A reservation at a majority.
+    MajorityReservation,
+    /// The value of a [`Once`](crate::register::Once) whose stamp this replica has not reserved.
+    Offer,
+    /// A request for a stamp that this replica has reserved.
+    Reserved,
+}
+
+impl Arrival {
+    /// Classifies a request. `is_offer` is whether its sender has reserved the stamp at some replica, and `is_reserved`
+    /// whether this replica [has that reservation](crate::reservation::Reservations::is_reserved).
+    pub fn of(effect: Effect, is_offer: bool, is_reserved: bool) -> Self {
+        match effect {
+            Effect::Reserves { .. } | Effect::Writes(_) if is_reserved => Arrival::Reserved,
+            Effect::Reserves { is_alone: false, .. } => Arrival::MajorityReservation,
+            Effect::Writes(_) if is_offer => Arrival::Offer,
+            Effect::Reserves { .. } | Effect::Writes(_) | Effect::Raises(_) => Arrival::Plain,
+        }
+    }
 }
 
 /// The holds on one replica.
@@ -100,13 +131,20 @@ impl Holds {
 
     /// Decides on a request that carries a [new ballot](new_ballot) for `key`. `holder` is set if its sender holds the
     /// key.
-    pub fn admit<R: Rules>(&self, key: &[u8], holder: Option<HoldId>) -> Admission {
+    pub fn admit<R: Rules>(&self, key: &[u8], holder: Option<HoldId>, arrival: Arrival) -> Admission {
         let mut holds = self.on(key);
         match holder {
+            _ if arrival == Arrival::Reserved && !R::has_flaw(Flaw::HoldDelaysReservedWrite) => Admission::Serve,
             Some(id) if holds.any(|hold| hold.id < id) && !R::has_flaw(Flaw::YoungerHolderPrepares) => {
                 Admission::Reject
             }
-            None if holds.next().is_some() && !R::has_flaw(Flaw::HoldIgnored) => Admission::Delay(Ticket(self.placed)),
+            None if holds.next().is_some() && !R::has_flaw(Flaw::HoldIgnored) => match arrival {
+                Arrival::MajorityReservation if !R::has_flaw(Flaw::HoldDelaysMajorityReservation) => Admission::Reject,
+                Arrival::Offer if !R::has_flaw(Flaw::HoldDelaysOffer) => Admission::Reject,
+                Arrival::Plain | Arrival::MajorityReservation | Arrival::Offer | Arrival::Reserved => {
+                    Admission::Delay(Ticket(self.placed))
+                }
+            },
             Some(_) | None => Admission::Serve,
         }
     }
@@ -131,13 +169,23 @@ impl Holds {
 
 /// The key under which a call is held. All rows of an object key share the same hold key, whether or not its bucket has
 /// versioning.
-pub fn key_of(call: &Call) -> Option<RowKey> {
-    let object_row = |key: &VersionedKey| key.version(VersionId::Null).key;
+pub fn key_of(call: &Call) -> Option<Cow<'_, [u8]>> {
     if let Call::Key { key, .. } = call {
-        return Some(object_row(key));
+        return Some(Cow::Owned(key.version(VersionId::Null).key));
     }
     let Call::Row { key, .. } = call else { return None };
-    Some(VersionedKey::of_row(key, 0).map_or_else(|| key.clone(), |(key, _)| object_row(&key)))
+    Some(key_of_row(key))
+}
+
+/// The key under which a row is held. It allocates only for the current row and the stamped rows of a versioned key.
+pub fn key_of_row(row: &[u8]) -> Cow<'_, [u8]> {
+    if row.starts_with(b"o") {
+        return Cow::Borrowed(row);
+    }
+    match VersionedKey::of_row(row, 0) {
+        Some((key, _)) => Cow::Owned(key.version(VersionId::Null).key),
+        None => Cow::Borrowed(row),
+    }
 }
 
 /// The ballot with which a request would start a new write or preempt an operation, if any.
@@ -168,7 +216,7 @@ pub fn new_ballot_of(call: &Call) -> Option<Stamp> {
     new_ballot(request).filter(|_| !is_activation)
 }
 
-/// The reply that makes a holder back off and retry, as if `ballot` had lost to a competing one.
+/// The reply that makes an operation back off and retry, as if `ballot` had lost to a competing one.
 pub fn rejection(call: &Call, ballot: Stamp) -> CallReply {
     // The reply must report the bucket's gate. `Open` is neutral when the coordinator combines the gates of all
     // replies.
@@ -263,8 +311,8 @@ mod tests {
         let mut holds = Holds::default();
         holds.place(b"key", id(1), 100);
         holds.place(b"key", id(1), 500);
-        assert_eq!(holds.admit::<Sound>(b"other", None), Admission::Serve);
-        let Admission::Delay(ticket) = holds.admit::<Sound>(b"key", None) else {
+        assert_eq!(holds.admit::<Sound>(b"other", None, Arrival::Plain), Admission::Serve);
+        let Admission::Delay(ticket) = holds.admit::<Sound>(b"key", None, Arrival::Plain) else {
             panic!("the key is held");
         };
         holds.place(b"key", id(2), 200);
@@ -279,10 +327,28 @@ mod tests {
     fn only_the_oldest_holder_may_prepare() {
         let mut holds = Holds::default();
         [2, 1].into_iter().for_each(|time| holds.place(b"key", id(time), 100));
-        assert_eq!(holds.admit::<Sound>(b"key", Some(id(1))), Admission::Serve);
-        assert_eq!(holds.admit::<Sound>(b"key", Some(id(2))), Admission::Reject);
+        assert_eq!(
+            holds.admit::<Sound>(b"key", Some(id(1)), Arrival::Plain),
+            Admission::Serve
+        );
+        assert_eq!(
+            holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain),
+            Admission::Reject
+        );
         holds.release(id(1));
-        assert_eq!(holds.admit::<Sound>(b"key", Some(id(2))), Admission::Serve);
+        assert_eq!(
+            holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain),
+            Admission::Serve
+        );
+    }
+
+    #[test]
+    fn write_that_may_have_a_reservation_never_waits_for_a_hold() {
+        let mut holds = Holds::default();
+        holds.place(b"key", id(1), 100);
+        let arrivals = [Arrival::MajorityReservation, Arrival::Offer, Arrival::Reserved];
+        let admissions = arrivals.map(|arrival| holds.admit::<Sound>(b"key", None, arrival));
+        assert_eq!(admissions, [Admission::Reject, Admission::Reject, Admission::Serve]);
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //!
 //! - A *rule* is a pure function that a replica applies to a row ([`register::Cell::serve`]). The *step*
 //!   ([`replica::serve`]) applies the rules of all protocols to a request, in order.
-//! - An *attempt* is one operation in flight on its coordinator ([`register::Write`], [`register::Read`],
+//! - An *attempt* is one operation in flight on its coordinator ([`register::Once`], [`register::Read`],
 //!   [`register::Conditional`]). It consumes events and returns the next action, which a *driver* in the node or the
 //!   model performs.
 //! - *Knowledge* is a node's durable information about layouts ([`layout::Knowledge`]). It only grows, and its
@@ -29,6 +29,7 @@
 //! | [`block`] | Storage and garbage collection of blocks | C10, `grace` |
 //! | [`share`] | Erasure coding and witnesses | E1 to E4 |
 //! | [`hold`] | Priority for reads of a key that is overwritten continuously | `holds` |
+//! | [`reservation`] | Delay of higher ballots while a client's write is in flight | `holds` |
 //! | [`listing`] | Range reads | C11 |
 //! | [`search`] | Range reads with a filter | Q1 |
 //! | [`gate`] | Bucket deletion | C12, `emptiness` |
@@ -102,6 +103,7 @@ pub mod quorum;
 pub mod recovery;
 pub mod register;
 pub mod replica;
+pub mod reservation;
 pub mod row;
 pub mod search;
 pub mod secret;

@@ -50,7 +50,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
-use crate::register::{Accepted, OpId, Purpose, Request, Value};
+use crate::register::{Accepted, OpId, Purpose, Request, Value, WriteKind};
 use crate::row::BucketState;
 use crate::stamp::Stamp;
 
@@ -75,6 +75,10 @@ impl Gate {
             Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
                 self.is_closed() && is_live(new) && !R::has_flaw(Flaw::GateUnchecked)
             }
+            Request::Prepare {
+                purpose: Purpose::Reserve { kind, .. },
+                ..
+            } => self.is_closed() && *kind != WriteKind::Tombstone && !R::has_flaw(Flaw::GateUnchecked),
             // A versioned gate rejects these promises in `refuses_unversioned`, because a versioned key needs ballots
             // to discard its failed attempts.
             Request::Prepare { purpose, .. } => {
@@ -111,7 +115,7 @@ impl Gate {
     pub fn refuses_unversioned<V, R: Rules>(self, request: &Request<V>) -> bool {
         let is_new = match request {
             Request::Write(_) => true,
-            Request::Prepare { purpose, .. } => *purpose == Purpose::Propose,
+            Request::Prepare { purpose, .. } => *purpose != Purpose::Settle,
             Request::Read(_) | Request::WriteBack(_) | Request::Accept(_) => false,
         };
         is_new && self.is_versioned() && !R::has_flaw(Flaw::UnversionedWriteAdmitted)

@@ -1,4 +1,4 @@
-//! An unconditional write: one round trip.
+//! An unconditional write of an internal row: one round trip. Clients' writes use [`Once`](super::Once).
 //!
 //! The write is acknowledged when a majority has accepted it, regardless of the other replies. Otherwise its outcome is
 //! unknown, as model checking showed: a rejection may be caused by a promise, and a reader may already have propagated

@@ -146,6 +146,7 @@ pub(super) fn proposed<V>(request: &register::Request<V>) -> Option<&Accepted<V>
 pub(super) fn needed_part<V>(request: &register::Request<V>) -> Fetch {
     match request {
         register::Request::Read(fetch) => *fetch,
+        register::Request::Prepare { .. } if request.reserved_kind().is_some() => Fetch::Metadata,
         register::Request::Prepare { .. } => Fetch::Full,
         register::Request::Write(_) | register::Request::WriteBack(_) | register::Request::Accept(_) => Fetch::Metadata,
     }

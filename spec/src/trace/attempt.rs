@@ -12,8 +12,8 @@ use super::{Record, RecordsInput, Run};
 use crate::layout::{Partition, View};
 use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{
-    self, Accepted, Attempt, ConditionalOutcome, Content, Fetch, OpId, ReadOutcome, Request, SettleOutcome, Step,
-    WriteMode, WriteOutcome,
+    self, Accepted, Attempt, ConditionalOutcome, Content, Fetch, OnceOutcome, OpId, ReadOutcome, Request, Route,
+    SettleOutcome, Step, WriteMode, WriteOutcome,
 };
 use crate::row::{Address, Guard, Row, RowKey, Swap, VersionId};
 
@@ -77,6 +77,17 @@ pub enum AttemptKind {
         /// The time of the last stamp under which the version may be proposed, in microseconds.
         until: u64,
     },
+    /// A [`Once`](crate::register::Once).
+    Once {
+        /// The route with which the write started.
+        route: Route,
+        /// The operation.
+        op: OpId,
+        /// The value.
+        content: Content<ValueRef>,
+        /// The time of the last stamp under which the value may be written, in microseconds.
+        until: u64,
+    },
 }
 
 /// One event of an attempt.
@@ -109,6 +120,8 @@ pub enum Outcome<T = ValueRef> {
     Alive(Accepted<T>),
     /// An inquiry was inconclusive.
     Undetermined,
+    /// A write that takes effect at most once.
+    Once(OnceOutcome),
 }
 
 /// An attempt that can be recorded.

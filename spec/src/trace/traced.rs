@@ -7,7 +7,8 @@ use super::{AttemptKind, Guarded, Outcome, Traced, ValueRef, Values, values};
 use crate::block::{Finding, Inquiry, InquirySubject};
 use crate::flaw::Rules;
 use crate::register::{
-    Change, Conditional, ConditionalOutcome, Read, ReadOutcome, Settle, SettleOutcome, Write, WriteOutcome,
+    Change, Conditional, ConditionalOutcome, Once, OnceOutcome, Read, ReadOutcome, Settle, SettleOutcome, Write,
+    WriteOutcome,
 };
 use crate::row::Row;
 
@@ -39,6 +40,21 @@ impl<R: Rules> Traced for Write<Row, R> {
 
     fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &WriteOutcome, _: &mut F) -> Outcome {
         Outcome::Write(*outcome)
+    }
+}
+
+impl<R: Rules> Traced for Once<Row, R> {
+    fn kind(&self, values: &mut Values) -> AttemptKind {
+        AttemptKind::Once {
+            route: self.first_route.clone(),
+            op: self.value.op,
+            content: values::content(&self.value.content, &mut |row| values.intern(row)),
+            until: self.until,
+        }
+    }
+
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &OnceOutcome, _: &mut F) -> Outcome {
+        Outcome::Once(*outcome)
     }
 }
 

@@ -157,6 +157,9 @@ pub fn input<'a, V, W>(original: &'a Input<V>, replace: &mut impl FnMut(&'a V) -
         Input::StragglerTimeout => Input::StragglerTimeout,
         Input::View(sets) => Input::View(sets.clone()),
         Input::Deadline => Input::Deadline,
+        Input::Declined(round, from) => Input::Declined(*round, *from),
+        Input::Inconclusive(round, from) => Input::Inconclusive(*round, *from),
+        Input::Route(route) => Input::Route(route.clone()),
     }
 }
 

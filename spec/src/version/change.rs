@@ -52,8 +52,6 @@ pub(super) enum UpdateKind<P, C> {
     Activate,
     /// Replaces a pending version with a tombstone.
     Abort,
-    /// Replaces a missing row with a tombstone.
-    Retract,
     /// Replaces the current row if it still has this ballot.
     SetCurrent(Stamp, Option<Version<P>>),
     /// Writes this content regardless of the row. Only flawed rules use it.
@@ -115,7 +113,6 @@ impl<P: Value, C: Condition<P>, R: Rules> Change<Version<P>> for Update<P, C, R>
             UpdateKind::Reserve => None,
             UpdateKind::Activate => pending.map(|version| Content::Value(version.clone().with_state(State::Live))),
             UpdateKind::Abort => pending.map(|_| Content::Tombstone),
-            UpdateKind::Retract => row.is_none().then_some(Content::Tombstone),
             // The copy is pending, so a replica without the version's row cannot mistake the copy for the version as it
             // was created.
             UpdateKind::SetCurrent(expected, newest) => (ballot_of(row) == *expected).then(|| match newest {

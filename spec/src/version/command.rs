@@ -8,7 +8,7 @@ use super::message::{Request, Response};
 use super::row::{NewVersion, Version, VersionId};
 use super::window::{Listed, Window};
 use crate::quorum::{NodeId, ReplicaSets};
-use crate::register::{Audience, Fetch};
+use crate::register::{Audience, Fetch, Route};
 use crate::stamp::Stamp;
 
 /// The precondition of a conditional write. It must give the same result with and without the inline body.
@@ -56,9 +56,6 @@ pub enum Command<P, C> {
     /// Repairs the current row, which spares the next reader that work after a deletion or a change:
     /// [`Outcome::Completed`].
     Reconcile,
-    /// Discards a [rejected attempt](super::Operation::rejected_attempts) of a PUT, unless it has reached a quorum:
-    /// [`Outcome::Completed`] in either case.
-    Retract(Stamp),
 }
 
 /// The result of an operation.
@@ -82,7 +79,8 @@ pub enum Outcome<P> {
     Denied(Version<P>),
     /// The version does not exist. Nothing changed.
     NoSuchVersion,
-    /// The bucket's [gate](crate::gate) is closed on too many replicas. A minority may have accepted a write.
+    /// The bucket's [gate](crate::gate) is closed on too many replicas. A minority may have accepted a write, unless
+    /// it is an unconditional PUT.
     Gated,
     /// The operation may have taken effect, may do so later, or never will.
     Unknown,
@@ -105,6 +103,14 @@ pub enum Input<P> {
     View(ReplicaSets),
     /// The deadline passed. The operation finishes with the outcome that is known so far.
     Deadline,
+    /// A replica has certainly not applied the request of this round. Only an unconditional PUT uses this input and the
+    /// following ones.
+    Declined(u32, NodeId),
+    /// A replica will not agree to the request of this round, but may have applied it. This includes a rejection that
+    /// does not [count](crate::register::rejection_counts).
+    Inconclusive(u32, NodeId),
+    /// The near replica or the silent replicas have changed.
+    Route(Route),
 }
 
 /// The next action of the driver.
@@ -112,7 +118,7 @@ pub enum Input<P> {
 pub enum Step<P> {
     /// Wait for the next event.
     Wait,
-    /// Send a request. Requests of earlier rounds need not be retransmitted.
+    /// Send a request. Requests of earlier rounds need not be retransmitted, but those of the same round must be.
     Send {
         /// The number to report with each response.
         round: u32,

@@ -31,11 +31,9 @@
 //! | V4 | A listing of a [`Window`] of a key's versions is linearizable together with the operations of V1. |
 //! | V5 | A version whose lock was acknowledged is not deleted while the lock applies, even if one replica's clock is ahead. |
 //!
-//! **An unacknowledged attempt of an unconditional PUT can add a version**, at any later time and in the position of
-//! its stamp, even if another attempt of the same PUT was acknowledged. V3 does not cover such a version, but V2 does
-//! once it has been returned. A PUT of one round trip cannot avoid this. Suppose that replica A holds version X, B
-//! holds a newer version Y, and C is unreachable. Either A and C acknowledged X before Y was written, or X came later
-//! from a slow clock and was rejected by B and C. A reader cannot distinguish these cases, and must keep X.
+//! An unconditional PUT is a [`Once`](crate::register::Once), so it adds at most one version. **The version of a PUT
+//! that has failed can appear later**, in the position of its stamp. That can be below newer versions, but never below
+//! one that was acknowledged before the PUT started. V2 covers such a version once it has been returned.
 //!
 //! A conditional PUT of the null version can take effect late in the same way, but only if its outcome is unknown and a
 //! PUT with versioning enabled has overtaken it.
@@ -62,7 +60,7 @@
 //!
 //! | Command | Round trips | Steps |
 //! |---|---|---|
-//! | [`Put`](Command::Put), [`PutNull`](Command::PutNull) | 1 | Write the current row. After a rejection, write a new version under a higher stamp. |
+//! | [`Put`](Command::Put), [`PutNull`](Command::PutNull) | 1, or 2 without a near replica | Reserve a stamp, and write the current row. If no replica has accepted the version, start again under a higher stamp. |
 //! | [`PutIf`](Command::PutIf) | 3, or 1 if the condition fails | Collect promises for the current row, which must be identical and report agreement. Propose the version, which creates its row as *pending*. Once the proposal is chosen, make the row live. |
 //! | [`PutNullIf`](Command::PutNullIf) | 4, or 2 if the condition fails | Collect promises for the null version's row, propose as `PutIf` does under the same ballot, and then write that row. |
 //! | [`Get`](Command::Get) | 1 | Read the current row. If any response reports disagreement, reconcile. |
@@ -70,7 +68,6 @@
 //! | [`DeleteVersion`](Command::DeleteVersion), [`DeleteVersionIf`](Command::DeleteVersionIf), [`ChangeLock`](Command::ChangeLock), [`Amend`](Command::Amend) | 2, or 1 if rejected for a stamped version | Compare-and-swap on the version's row, subject to the [`lock`] rules. |
 //! | [`List`](Command::List) | 1 | Scan the window on a quorum, and [`reconcile`] until it is consistent. |
 //! | [`Reconcile`](Command::Reconcile) | 1 | The same for the rows down to the newest live version. The window starts with 8 rows, and moves down and grows to 1,000 rows while it holds only tombstones. |
-//! | [`Retract`](Command::Retract) | 2 | Write a tombstone to the row of a rejected attempt if a quorum of promises reports that row as missing. |
 //!
 //! The row of a conditional PUT starts as pending because its proposal can lose, and the loser's row must not be
 //! mistaken for a version. Reconciliation activates a pending version if the current row has chosen it, and otherwise
@@ -102,7 +99,6 @@
 //! | `LegacyVersionIgnoresPromise` | GET returns a legacy object while an `If-None-Match` that missed it succeeds. |
 //! | `NullVersionReadAlone` | GET by ID misses a null version that is later acknowledged, and ordered before a version that was already complete. |
 //! | `VersionDeletedWithoutConsensus` | A lock is acknowledged between the deleter's check and its write. |
-//! | `StoredAttemptRetracted` | A version that was listed disappears. |
 //! | `PurgedVersionRestored` | A reader restores a deleted version after its tombstone was purged. |
 //! | `CurrentRowBelowVersion` | A later PUT is ordered before the current version. |
 //! | `MissingRowPromisedBelowCurrent`, `NullRowPromisedBelowCurrent` | A delayed PUT that is ordered before a deletion of the null version survives that deletion. |

@@ -207,6 +207,10 @@ impl<P: Value> Value for Version<P> {
     fn is_whole(&self) -> bool {
         self.body.object().is_none_or(Value::is_whole)
     }
+
+    fn is_marker(&self) -> bool {
+        self.body.object().is_none()
+    }
 }
 
 impl<P: RefersToBlocks> RefersToBlocks for Version<P> {

@@ -42,6 +42,7 @@ const WITH_ROUNDS: &[&str] = &[
     "layout/sync.rs Sync",
     "register/attempt.rs A",
     "register/conditional.rs Conditional",
+    "register/once.rs Once",
     "register/read.rs Read",
     "register/settle.rs Settle",
     "register/write.rs Write",
@@ -147,7 +148,7 @@ fn sets() -> ReplicaSets {
 fn request_to<I>(audience: Audience, round: u32) -> Action<I> {
     match audience {
         Audience::All => Action::Broadcast(round),
-        Audience::One(_) => Action::Unicast(round),
+        Audience::One(_) | Audience::Several(_) => Action::Unicast(round),
     }
 }
 
@@ -220,6 +221,19 @@ fn register_attempts_ignore_replies_to_earlier_rounds() {
     let (op, content) = (OpId([1; 16]), value_at(1).content);
     for mode in [WriteMode::Available, WriteMode::Strict] {
         check_attempt(&Write::<_, Sound>::new(mode, sets(), op, content.clone(), u64::MAX));
+    }
+    for near in [None, Some(NODES[0])] {
+        let route = register::Route {
+            near,
+            silent: Vec::new(),
+        };
+        check_attempt(&register::Once::<_, Sound>::new(
+            sets(),
+            route,
+            op,
+            content.clone(),
+            u64::MAX,
+        ));
     }
     check_attempt(&Read::<_, Sound>::new(sets(), Fetch::Full));
     check_attempt(&Settle::<_, Sound>::new(sets(), 0));

@@ -163,7 +163,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             UpdateKind::Abort | UpdateKind::SetCurrent(..) => true,
             UpdateKind::Activate => !self.is_chosen,
             UpdateKind::Delete(..) | UpdateKind::Lock(_) | UpdateKind::Amend(_) => false,
-            UpdateKind::Reserve | UpdateKind::Retract | UpdateKind::Overwrite(_) => false,
+            UpdateKind::Reserve | UpdateKind::Overwrite(_) => false,
         };
         match &self.phase {
             Phase::Reading(_, goal, _) => {
@@ -206,8 +206,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             | Command::DeleteVersion(..)
             | Command::DeleteVersionIf(..)
             | Command::ChangeLock(..)
-            | Command::Amend(..)
-            | Command::Retract(_) => {
+            | Command::Amend(..) => {
                 self.discard_void_null(null);
                 return self.restart();
             }

@@ -1,11 +1,9 @@
-//! Compare-and-swap on one row of a [versioned key](crate::version): deletions, lock changes,
-//! [retractions](Command::Retract) and repairs.
+//! Compare-and-swap on one row of a [versioned key](crate::version): deletions, lock changes and repairs.
 
 use core::marker::PhantomData;
 
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
-use crate::quorum::NodeId;
 use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Content, Value};
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
@@ -37,26 +35,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.need_stamp(above, false)
     }
 
-    pub(super) fn retract(&mut self, attempt: Stamp) -> Step<P> {
-        let kind = match R::has_flaw(Flaw::StoredAttemptRetracted) {
-            true => UpdateKind::Overwrite(Content::Tombstone),
-            false => UpdateKind::Retract,
-        };
-        self.update_above(attempt, RowId::Version(VersionId::Stamped(attempt)), kind)
-    }
-
-    /// Records the clock and the value of a promise for a version row. Returns a step if the promise must be withheld
-    /// from the attempt.
-    ///
-    /// A retraction, which discards a rejected PUT attempt, needs a quorum of promises that do not report the version.
-    /// It discards the others as if they had been lost, because the attempt would settle the version that they report,
-    /// and so make it permanent.
-    pub(super) fn on_version_promise(
-        &mut self,
-        from: NodeId,
-        row: Option<&Accepted<Version<P>>>,
-        clock_ms: u64,
-    ) -> Option<Step<P>> {
+    /// Records the clock and the value of a promise for a version row.
+    pub(super) fn record_version_promise(&mut self, row: Option<&Accepted<Version<P>>>, clock_ms: u64) {
         let earlier_ms = self.evidence.clock_ms.unwrap_or(clock_ms);
         self.evidence.clock_ms = Some(match R::has_flaw(Flaw::LockUsesLatestClock) {
             true => earlier_ms.max(clock_ms),
@@ -65,17 +45,6 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         if ballot_of(row) > ballot_of(self.evidence.newest.as_ref()) {
             self.evidence.newest = row.map(Accepted::head);
         }
-        let is_retraction =
-            matches!(&self.phase, Phase::Updating(_, update) if matches!(update.change.kind, UpdateKind::Retract));
-        if !is_retraction || version_in(row).is_none() {
-            return None;
-        }
-        self.evidence.holders.insert(from);
-        let is_holder = |node| self.evidence.holders.contains(&node);
-        Some(match self.sets.lacks_quorum_without(is_holder) {
-            true => Step::Done(Outcome::Completed),
-            false => Step::Wait,
-        })
     }
 
     /// Records the version that a deletion would remove, if `step` is a new proposal of one.
@@ -95,7 +64,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             return Step::Wait;
         };
         let kind = &update.change.kind;
-        let is_final = kind.is_from_client() || matches!(self.command, Command::Retract(_));
+        let is_final = kind.is_from_client();
         let (row, is_written) = match outcome {
             ConditionalOutcome::Written(row) => (Some(row), true),
             ConditionalOutcome::Refused(row) => (row, false),

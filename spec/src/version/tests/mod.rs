@@ -20,7 +20,7 @@ use super::{
 use crate::flaw::Sound;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
-use crate::register::{Audience, OpId, Value};
+use crate::register::{OpId, Route, Value};
 use crate::stamp::{Incarnation, Issuer, Stamp};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,8 +58,6 @@ struct Cluster {
     creation_stamps: Vec<Stamp>,
     /// The round trips of the last operation.
     rounds: u32,
-    /// The rejected attempts of the last operation.
-    rejected: Vec<Stamp>,
     /// The clause of all commands.
     clause: Clause,
     /// The row and the ballot that the last operation established.
@@ -118,7 +116,6 @@ impl Cluster {
             skip_to: None,
             creation_stamps: Vec::new(),
             rounds: 0,
-            rejected: Vec::new(),
             clause: Clause::None,
             chosen: None,
         }
@@ -140,6 +137,10 @@ impl Cluster {
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
         let op = self.op.unwrap_or(OpId(u128::from(self.operations).to_le_bytes()));
         let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX).with_clause(self.clause);
+        operation = operation.with_route(Route {
+            near: self.reachable.first().map(|index| NodeId(*index as u64)),
+            silent: Vec::new(),
+        });
         if self.delegates {
             operation = operation.delegating();
         }
@@ -179,7 +180,7 @@ impl Cluster {
                     let mut next = Step::Wait;
                     for index in self.reachable.clone() {
                         let from = NodeId(index as u64);
-                        if audience == Audience::All || audience == Audience::One(from) {
+                        if audience.includes(index, from) {
                             let response = self.serve(index, request.clone());
                             if next == Step::Wait {
                                 next = operation.on(Input::Response(round, from, response));
@@ -199,7 +200,6 @@ impl Cluster {
                 },
                 Step::Done(outcome) => {
                     self.chosen = operation.chosen();
-                    self.rejected = operation.rejected_attempts().to_vec();
                     return outcome;
                 }
             };

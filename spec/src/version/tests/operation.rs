@@ -116,23 +116,15 @@ fn suspended_put_replaces_only_the_null_version() {
 }
 
 #[test]
-fn rejected_attempt_becomes_a_version_unless_it_is_retracted() {
-    for (retracts, expected) in [(true, vec!["b", "a"]), (false, vec!["b", "a", "b"])] {
-        let mut cluster = Cluster::new();
-        cluster.reachable = vec![1, 2];
-        cluster.write(Command::Put(new_version("a")));
-        (cluster.reachable, cluster.clock_us) = (vec![0, 1, 2], 0);
-        cluster.write(Command::Put(new_version("b")));
-        let [attempt] = cluster.rejected[..] else {
-            panic!("a slow clock causes one rejection");
-        };
-        if retracts {
-            assert_eq!(cluster.run(Command::Retract(attempt)), Outcome::Completed);
-        }
-        assert_eq!(cluster.list(), expected);
-        assert_eq!(cluster.run(Command::Retract(attempt)), Outcome::Completed);
-        assert_eq!(cluster.list(), expected, "a listed version is permanent");
-    }
+fn rejected_attempt_leaves_no_version() {
+    let mut cluster = Cluster::new();
+    cluster.reachable = vec![1, 2];
+    cluster.write(Command::Put(new_version("a")));
+    cluster.reachable = vec![0, 1, 2];
+    cluster.clock_us = 0;
+    cluster.write(Command::Put(new_version("b")));
+    assert_eq!(cluster.creation_stamps.len(), 2, "a slow clock causes one rejection");
+    assert_eq!(cluster.list(), ["b", "a"]);
 }
 
 #[test]
