@@ -6,7 +6,6 @@ pub(super) const MUST_AGREE: &[&str] = &[
     "s3.region",
     "encryption.default",
     "bandwidth.deduplicate_uploads",
-    "limits.unconditional_writes",
     "webhook.name",
     "webhook.url",
     "webhook.authorization_file",

@@ -55,7 +55,6 @@ fn other_value(key: &str) -> Value {
         (_, Some(Value::Number(number))) => json!(number.as_u64().unwrap() + 1),
         (_, Some(Value::Bool(flag))) => json!(!flag),
         ("encryption.default", _) => json!("aws:kms:office"),
-        ("limits.unconditional_writes", _) => json!("strict"),
         ("s3.access_log", _) => json!("json"),
         ("blocks.compression", _) => json!("zstd"),
         _ => json!("other"),
