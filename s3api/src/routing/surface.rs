@@ -75,8 +75,7 @@ const CLOSING: &str = "\
   write permission of an access key includes setting retention and placing legal holds. Only the bucket owner, or a key
   that a policy allows, can delete versions and delete markers, remove legal holds, bypass governance retention, or
   configure versioning and Object Lock.
-  A public bucket and a website serve only current versions. Unlike on AWS, concurrent requests can add [extra versions and delete
-  markers](../use/versioning.md#differences-from-amazon-s3).
+  A public bucket and a website serve only current versions.
 - **Multipart uploads** are ordered by their completion, not by their initiation as on AWS. A completion therefore
   replaces an object that was written during the upload, unless it has a condition.
 - **Object Lock.** Unlike AWS, Trellis does not require `Content-MD5` or a checksum on writes with a lock. Event holds are
