@@ -33,6 +33,7 @@ mod marked_blocks;
 mod misses;
 mod object_counts;
 mod on_disk;
+mod once;
 mod policies;
 mod presence;
 mod read_only;
