@@ -30,6 +30,7 @@ from objects import (
     Search,
     Shards,
 )
+from races import Races
 from versions import Lifecycle, Locks, VersionLifecycle, Versions
 
 # The pause between two steps of each client, which limits the CPU time.
@@ -51,7 +52,7 @@ class Run:
         self.layouts, self.shards = LayoutChanges(self.client), Shards(self.client)
         self.encryption = Encryption(self.client)
         self.coding = Coding(self.client)
-        early = (Versions, Lifecycle, ReadModes, Search, DisabledKeys)
+        early = (Versions, Races, Lifecycle, ReadModes, Search, DisabledKeys)
         self.early: list[Feature] = [self.layouts, self.encryption, *(kind(self.client) for kind in early)]
         self.late_via_old: list[Feature] = [self.shards, Locks(self.client), Items(self.client)]
         self.late_via_new = [VersionLifecycle(self.client), KeyPolicies(self.client), Sessions(self.client)]

@@ -115,6 +115,9 @@ struct CommonOptions {
     /// The duration of the chain, mixed and buckets workloads, in seconds.
     #[arg(long, global = true, default_value_t = 20)]
     seconds: u64,
+    /// The percentage of the mixed workload's operations that are small multipart uploads.
+    #[arg(long, global = true, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
+    upload_percent: u32,
     /// The random seed for clients and faults (default: a new one for each run).
     #[arg(long, global = true)]
     seed: Option<u64>,
@@ -325,6 +328,7 @@ fn workload_spec(workload: &Workload, common: &CommonOptions, seed: u64) -> Work
             clients: clients.unwrap_or(16),
             keys: keys.unwrap_or(8),
             duration,
+            upload_percent: common.upload_percent,
             seed,
         }),
     }

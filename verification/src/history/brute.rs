@@ -1,14 +1,14 @@
 //! A brute-force reference for [`crate::history::linear`], which follows the specification literally. It is suitable
 //! for histories of a few steps.
 //!
-//! Between any two events, every pending step may take effect, and an unconditional write may do so repeatedly. All
-//! reachable combinations of time, state and completed steps are searched, without any reduction.
+//! Between any two events, every pending step may take effect once. All reachable combinations of time, state and
+//! completed steps are searched, without any reduction.
 //!
 //! A [`Step`] is the part of an operation that concerns one key.
 
 use std::collections::BTreeSet;
 
-use crate::history::key::{Effect, Guard, State, Step};
+use crate::history::key::{Effect, State, Step};
 
 /// Whether the steps of one key satisfy the specification.
 pub fn is_linearizable(steps: &[Step]) -> bool {
@@ -57,10 +57,6 @@ fn is_pending(past: &[(u64, bool, usize)], step: usize) -> bool {
 fn apply(effect: Effect, state: State, is_done: bool) -> Option<State> {
     match effect {
         Effect::Observed(_) | Effect::Refuted(_) => effect.is_satisfied_by(state).then_some(state),
-        Effect::Write {
-            to,
-            guard: Guard::Always,
-        } => Some(to),
         Effect::Write { to, guard } => (!is_done && guard.holds(state)).then_some(to),
     }
 }

@@ -59,7 +59,7 @@ pub enum Effect {
     Observed(State),
     /// The guard was false at some instant during the step.
     Refuted(Guard),
-    /// A write. It takes effect any number of times during the step if it is unconditional, and otherwise at most once.
+    /// A write, which takes effect at most once.
     Write {
         /// What the key holds afterwards.
         to: State,
@@ -86,8 +86,7 @@ pub struct Step {
     pub operation: usize,
     /// The step has no effect before this time.
     pub call: u64,
-    /// The step takes effect at least once by this time, and never afterwards. With `None`, it may take effect at any
-    /// later time, or never.
+    /// The step takes effect by this time. With `None`, it may take effect at any later time, or never.
     pub end: Option<u64>,
     /// What it does.
     pub effect: Effect,

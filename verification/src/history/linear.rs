@@ -2,28 +2,33 @@
 //!
 //! It makes one pass through the history, and tracks every *configuration* that the key may be in: its state, and which
 //! pending steps have taken effect. Effects are placed as late as possible, just before a step ends (Lowe, "Testing for
-//! linearizability", 2017), which leaves few configurations. Four reductions keep their number small when outcomes are
-//! unknown and writes may repeat:
+//! linearizability", 2017), which leaves few configurations. These reductions keep their number small:
 //!
 //! - A read-only step is satisfied by the first state that matches it, because reading changes nothing.
-//! - An unconditional write can be preceded, in the same instant, by every other pending unconditional write. One such
-//!   transition therefore shows all their values to every reader, and satisfies all of them.
+//! - An unconditional write satisfies every other pending one, which can have taken effect unseen just before it. Such
+//!   a write can still be *used*, that is, given a visible effect. It then had no earlier one.
+//! - Of several unconditional writes of one state, the first to end is used first. Those with unknown outcomes are
+//!   used last, and are only counted.
 //! - All values that no later step mentions are equivalent ([`State::Unmentioned`]), so the writes with unknown
-//!   outcomes in a long run collapse into one.
-//! - A configuration is redundant if it differs from another only in having more unsatisfied reads, or in having used
-//!   more optional writes.
+//!   outcomes in a long run collapse into one count.
+//! - A configuration is redundant if it differs from another only in having more unsatisfied steps, or in having used
+//!   more writes.
 //!
 //! If each value is written once, the running time is close to linear in the length of the history. Otherwise the
 //! search may reach a limit, which the verdict reports. The checker is tested against [`crate::history::brute`].
 
-use std::collections::{BTreeMap, BTreeSet};
+mod frontier;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use crate::history::key::{Effect, Guard, State, Step};
+use frontier::{Configuration, Frontier};
 
 /// The most configurations that the search explores for one step before it gives up.
 pub const CONFIGURATIONS_MAX: usize = 50_000;
-/// The minimum number of pending conditional writes that triggers a sweep, which drops those that can never succeed.
+/// The minimum number of pending conditional writes, or of configurations, that triggers a sweep, which drops the
+/// writes that can never succeed.
 const SWEEP_MIN: usize = 16;
 
 /// The verdict for one key.
@@ -99,66 +104,6 @@ enum Reachable {
     TooMany,
 }
 
-/// A possible state of the key and of the pending steps.
-#[derive(Clone, Debug)]
-struct Configuration {
-    state: State,
-    /// Conditional writes with a known end that have had their effect.
-    done: BTreeSet<usize>,
-    /// Optional conditional writes, whose outcome is unknown, that have had their effect.
-    done_optional: BTreeSet<usize>,
-    /// Pending reads and unconditional writes that have not been satisfied.
-    unsatisfied: BTreeSet<usize>,
-}
-
-impl Configuration {
-    fn new(state: State) -> Self {
-        Configuration {
-            state,
-            done: BTreeSet::new(),
-            done_optional: BTreeSet::new(),
-            unsatisfied: BTreeSet::new(),
-        }
-    }
-
-    /// Whether `self` can explain every future response that `other` can, which makes `other` redundant.
-    fn covers(&self, other: &Configuration) -> bool {
-        self.state == other.state
-            && self.done == other.done
-            && self.done_optional.is_subset(&other.done_optional)
-            && self.unsatisfied.is_subset(&other.unsatisfied)
-    }
-}
-
-/// Configurations none of which covers another.
-#[derive(Default)]
-struct Frontier {
-    groups: BTreeMap<(State, BTreeSet<usize>), Vec<Configuration>>,
-    inserted: usize,
-}
-
-impl Frontier {
-    /// Adds a configuration unless an existing one covers it. Returns whether it was added.
-    fn insert(&mut self, new: Configuration) -> bool {
-        let group = self.groups.entry((new.state, new.done.clone())).or_default();
-        if group.iter().any(|old| old.covers(&new)) {
-            return false;
-        }
-        group.retain(|old| !new.covers(old));
-        group.push(new);
-        self.inserted += 1;
-        true
-    }
-
-    fn iter(&self) -> impl Iterator<Item = &Configuration> {
-        self.groups.values().flatten()
-    }
-
-    fn into_configurations(self) -> impl Iterator<Item = Configuration> {
-        self.groups.into_values().flatten()
-    }
-}
-
 struct Search<'a> {
     steps: &'a [Step],
     now: u64,
@@ -167,10 +112,10 @@ struct Search<'a> {
     mentioned_until: BTreeMap<u32, u64>,
     /// When the last write of each value starts.
     written_until: BTreeMap<u32, u64>,
-    /// Pending unconditional writes with a known end.
-    unconditional: BTreeSet<usize>,
-    /// The states that unconditional writes with unknown outcomes may write at any time from now on.
-    repeatable_states: BTreeSet<State>,
+    /// Pending unconditional writes with a known end, sorted by that end.
+    unconditional: BTreeSet<(u64, usize)>,
+    /// How many unconditional writes with unknown outcomes have started, by the state that they write.
+    unknown: BTreeMap<State, usize>,
     /// Pending conditional writes, sorted by guard so that a range query finds those that a state enables.
     conditional: BTreeSet<(Guard, usize)>,
     /// The number of pending conditional writes that triggers the next sweep.
@@ -208,7 +153,7 @@ impl<'a> Search<'a> {
             mentioned_until,
             written_until,
             unconditional: BTreeSet::new(),
-            repeatable_states: BTreeSet::new(),
+            unknown: BTreeMap::new(),
             conditional: BTreeSet::new(),
             sweep_at: SWEEP_MIN,
         }
@@ -222,9 +167,9 @@ impl<'a> Search<'a> {
                 Effect::Write {
                     guard: Guard::Always, ..
                 },
-                Some(_),
+                Some(end),
             ) => {
-                self.unconditional.insert(step);
+                self.unconditional.insert((end, step));
                 self.mark_unsatisfied(step);
             }
             (
@@ -234,7 +179,7 @@ impl<'a> Search<'a> {
                 },
                 None,
             ) => {
-                self.repeatable_states.insert(to);
+                *self.unknown.entry(to).or_default() += 1;
             }
             (Effect::Write { guard, .. }, _) => {
                 self.conditional.insert((guard, step));
@@ -245,7 +190,7 @@ impl<'a> Search<'a> {
     /// Marks the step as unsatisfied in every configuration whose state does not already satisfy it.
     fn mark_unsatisfied(&mut self, step: usize) {
         let effect = self.steps[step].effect;
-        for configuration in self.frontier.groups.values_mut().flatten() {
+        for configuration in self.frontier.iter_mut() {
             if !effect.is_satisfied_by(configuration.state) {
                 configuration.unsatisfied.insert(step);
             }
@@ -257,42 +202,42 @@ impl<'a> Search<'a> {
         self.simplify();
         let mut reached = Frontier::default();
         let mut seen = Frontier::default();
-        let mut stack: Vec<Configuration> = Vec::new();
+        // The search is breadth-first, so a configuration is found before the longer paths that it covers.
+        let mut queue: VecDeque<Configuration> = VecDeque::new();
         for start in std::mem::take(&mut self.frontier).into_configurations() {
             if self.is_satisfied(step, &start) {
-                reached.insert(self.retire_step(step, start.clone()));
+                reached.insert(start.clone().without(step));
             }
             seen.insert(start.clone());
-            stack.push(start);
+            queue.push_back(start);
         }
-        while let Some(from) = stack.pop() {
-            if !self.should_continue(step, &from) {
+        while let Some(from) = queue.pop_front() {
+            if self.is_placed(step, &from) {
                 continue;
             }
-            for next in self.moves(&from) {
-                if self.is_last_effect(step, &next) {
-                    reached.insert(self.retire_step(step, next.clone()));
-                }
-                if seen.insert(next.clone()) {
-                    stack.push(next);
+            for next in self.moves(step, &from) {
+                if self.is_placed(step, &next) {
+                    reached.insert(next.without(step));
+                } else if seen.insert(next.clone()) {
+                    queue.push_back(next);
                 }
             }
-            if seen.inserted > CONFIGURATIONS_MAX {
+            if seen.inserted() > CONFIGURATIONS_MAX {
                 return Reachable::TooMany;
             }
         }
-        self.unconditional.remove(&step);
+        self.unconditional.remove(&(self.now, step));
         if let Effect::Write { guard, .. } = self.steps[step].effect {
             self.conditional.remove(&(guard, step));
         }
         self.frontier = reached;
-        if self.frontier.groups.is_empty() {
-            Reachable::None
-        } else {
-            Reachable::Some
+        match self.frontier.inserted() {
+            0 => Reachable::None,
+            _ => Reachable::Some,
         }
     }
 
+    /// Whether the step may end without a further effect.
     fn is_satisfied(&self, step: usize, configuration: &Configuration) -> bool {
         match self.steps[step].effect {
             Effect::Observed(_)
@@ -304,50 +249,30 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether to explore further from a configuration. An unconditional write may take effect again at its end, so
-    /// everything is explored for it. Any other step has one effect, and later effects can be deferred.
-    fn should_continue(&self, step: usize, configuration: &Configuration) -> bool {
-        self.unconditional.contains(&step) || !self.is_satisfied(step, configuration)
-    }
-
-    /// Whether a configuration may be the one right after the step's last effect.
-    fn is_last_effect(&self, step: usize, configuration: &Configuration) -> bool {
-        let has_written_state = match self.steps[step].effect {
+    /// Whether the step has had its effect, so that all further effects can be deferred. An unconditional write that is
+    /// only satisfied can still have a visible one.
+    fn is_placed(&self, step: usize, configuration: &Configuration) -> bool {
+        match self.steps[step].effect {
             Effect::Write {
-                to,
-                guard: Guard::Always,
-            } => configuration.state == self.canonical(to),
-            Effect::Write { .. } | Effect::Observed(_) | Effect::Refuted(_) => true,
-        };
-        has_written_state && self.is_satisfied(step, configuration)
+                guard: Guard::Always, ..
+            } => configuration.used.contains(&step),
+            Effect::Write { .. } | Effect::Observed(_) | Effect::Refuted(_) => self.is_satisfied(step, configuration),
+        }
     }
 
-    fn retire_step(&self, step: usize, mut configuration: Configuration) -> Configuration {
-        configuration.done.remove(&step);
-        configuration
-    }
-
-    /// The configurations that one more effect leads to.
-    fn moves(&self, from: &Configuration) -> Vec<Configuration> {
-        let mut moves = self.unconditional_moves(from);
+    /// The configurations that one more effect leads to, before the step `ending` ends.
+    fn moves(&self, ending: usize, from: &Configuration) -> Vec<Configuration> {
+        let mut moves = self.unconditional_moves(ending, from);
         let mut tried = BTreeSet::new();
-        for &(guard, step) in guard_ranges(from.state)
-            .into_iter()
-            .flat_map(|range| self.conditional.range(range))
-        {
-            let Effect::Write { to, .. } = self.steps[step].effect else {
-                continue;
-            };
-            let (to, is_optional) = (self.canonical(to), self.steps[step].end.is_none());
-            if from.done.contains(&step) || from.done_optional.contains(&step) || !guard.holds(from.state) {
-                continue;
-            }
+        for (guard, step) in self.enabled_writes(from.state, from) {
+            let to = self.target(step);
+            let is_optional = self.steps[step].end.is_none();
             if is_optional && !tried.insert((guard, to)) {
                 continue;
             }
             let mut next = from.clone();
             if is_optional {
-                next.done_optional.insert(step)
+                next.used.insert(step)
             } else {
                 next.done.insert(step)
             };
@@ -357,25 +282,51 @@ impl<'a> Search<'a> {
         moves
     }
 
-    /// The configurations after one unconditional write, preceded in the same instant by all the others.
-    fn unconditional_moves(&self, from: &Configuration) -> Vec<Configuration> {
-        let mut targets: BTreeSet<State> = self.repeatable_states.clone();
-        targets.extend(self.unconditional.iter().filter_map(|&step| self.target(step)));
-        if targets.is_empty() {
-            return Vec::new();
+    /// The pending conditional writes whose guards hold in `state`, and that have not had their effect.
+    fn enabled_writes(&self, state: State, configuration: &Configuration) -> impl Iterator<Item = (Guard, usize)> {
+        let ranges = guard_ranges(state).into_iter();
+        let candidates = ranges.flat_map(|range| self.conditional.range(range)).copied();
+        candidates.filter(move |&(guard, step)| guard.holds(state) && configuration.can_use(step))
+    }
+
+    /// The configurations after one unconditional write, for each state that can be written.
+    fn unconditional_moves(&self, ending: usize, from: &Configuration) -> Vec<Configuration> {
+        let known = self.unconditional.iter().filter(|(_, step)| from.can_use(*step));
+        let known = known.map(|&(_, step)| (self.target(step), Some(step)));
+        let unknown = self.unknown_states(from).map(|state| (state, None));
+        let mut tried = BTreeSet::new();
+        let mut moves = Vec::new();
+        for (state, step) in known.chain(unknown) {
+            if !tried.insert(state) || (step != Some(ending) && !self.is_awaited(state, from)) {
+                continue;
+            }
+            let mut next = from.clone();
+            match step {
+                Some(step) => _ = next.used.insert(step),
+                None => *next.used_unknown.entry(state).or_default() += 1,
+            }
+            for (_, overwritten) in &self.unconditional {
+                next.unsatisfied.remove(overwritten);
+            }
+            self.enter_state(&mut next, state);
+            moves.push(next);
         }
-        let mut after_all = from.clone();
-        after_all.unsatisfied.retain(|step| !self.unconditional.contains(step));
-        for &target in &targets {
-            self.enter_state(&mut after_all, target);
-        }
-        targets
-            .into_iter()
-            .map(|state| Configuration {
-                state,
-                ..after_all.clone()
-            })
-            .collect()
+        moves
+    }
+
+    /// The states that a configuration can still reach by an unconditional write with an unknown outcome.
+    fn unknown_states(&self, configuration: &Configuration) -> impl Iterator<Item = State> {
+        let unused = self.unknown.iter();
+        let unused = unused.filter(|(state, count)| configuration.used_unknown_count(**state) < **count);
+        unused.map(|(state, _)| *state)
+    }
+
+    /// Whether a pending step can observe `state`. Otherwise a write of it can be deferred, because only another
+    /// unconditional write can follow it.
+    fn is_awaited(&self, state: State, configuration: &Configuration) -> bool {
+        let mut unsatisfied = configuration.unsatisfied.iter();
+        unsatisfied.any(|&step| self.steps[step].effect.is_satisfied_by(state))
+            || self.enabled_writes(state, configuration).next().is_some()
     }
 
     fn enter_state(&self, configuration: &mut Configuration, state: State) {
@@ -385,10 +336,11 @@ impl<'a> Search<'a> {
             .retain(|&step| !self.steps[step].effect.is_satisfied_by(state));
     }
 
-    fn target(&self, step: usize) -> Option<State> {
+    /// The state after a write.
+    fn target(&self, step: usize) -> State {
         match self.steps[step].effect {
-            Effect::Write { to, .. } => Some(self.canonical(to)),
-            Effect::Observed(_) | Effect::Refuted(_) => None,
+            Effect::Write { to, .. } => self.canonical(to),
+            Effect::Observed(_) | Effect::Refuted(_) => unreachable!("only writes are pending for their effect"),
         }
     }
 
@@ -401,21 +353,27 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Adds up the counts of equivalent states.
+    fn canonical_counts(&self, counts: &BTreeMap<State, usize>) -> BTreeMap<State, usize> {
+        let mut sums = BTreeMap::new();
+        for (&state, count) in counts {
+            *sums.entry(self.canonical(state)).or_default() += count;
+        }
+        sums
+    }
+
     /// Discards distinctions that can no longer affect the verdict.
     fn simplify(&mut self) {
-        self.repeatable_states = self
-            .repeatable_states
-            .iter()
-            .map(|&state| self.canonical(state))
-            .collect();
-        if self.conditional.len() >= self.sweep_at {
+        if self.conditional.len() >= self.sweep_at || self.frontier.inserted() >= SWEEP_MIN {
             self.sweep();
             self.sweep_at = SWEEP_MIN.max(2 * self.conditional.len());
         }
+        self.unknown = self.canonical_counts(&self.unknown);
         let mut frontier = Frontier::default();
-        for configuration in std::mem::take(&mut self.frontier).into_configurations() {
-            let state = self.canonical(configuration.state);
-            frontier.insert(Configuration { state, ..configuration });
+        for mut configuration in std::mem::take(&mut self.frontier).into_configurations() {
+            configuration.state = self.canonical(configuration.state);
+            configuration.used_unknown = self.canonical_counts(&configuration.used_unknown);
+            frontier.insert(configuration);
         }
         self.frontier = frontier;
     }
@@ -424,20 +382,22 @@ impl<'a> Search<'a> {
     fn sweep(&mut self) {
         for (guard, step) in self.impossible_writes() {
             self.conditional.remove(&(guard, step));
-            self.frontier.groups.values_mut().flatten().for_each(|configuration| {
-                configuration.done_optional.remove(&step);
-            });
+            for configuration in self.frontier.iter_mut() {
+                configuration.used.remove(&step);
+            }
         }
     }
 
     fn impossible_writes(&self) -> Vec<(Guard, usize)> {
-        let mut possible: BTreeSet<State> = self.frontier.iter().map(|configuration| configuration.state).collect();
-        possible.extend(self.repeatable_states.iter().copied());
-        let pending = self
-            .unconditional
-            .iter()
-            .chain(self.conditional.iter().map(|(_, step)| step));
-        possible.extend(pending.filter_map(|&step| self.target(step)));
+        let mut possible = BTreeSet::new();
+        for configuration in self.frontier.iter() {
+            possible.insert(configuration.state);
+            possible.extend(self.unknown_states(configuration));
+        }
+        let pending = self.unconditional.iter().map(|(_, step)| *step);
+        let pending = pending.chain(self.conditional.iter().map(|(_, step)| *step));
+        let usable = pending.filter(|&step| self.frontier.iter().any(|configuration| configuration.can_use(step)));
+        possible.extend(usable.map(|step| self.target(step)));
         let is_impossible = |&(guard, step): &(Guard, usize)| match guard {
             Guard::Is(value) => {
                 let is_written_later = self.written_until.get(&value).is_some_and(|&until| until >= self.now);

@@ -2,8 +2,8 @@
 //!
 //! A history is a list of [`Operation`]s, stored as JSON lines. The specification is:
 //!
-//! > An unconditional write takes effect one or more times between its call and its response (at any later time, or
-//! > never, if its outcome is unknown). All other operations are linearizable per key.
+//! > Operations are linearizable per key. A write takes effect once between its call and its response. If its outcome
+//! > is unknown, it takes effect at most once, at any time after its call.
 //!
 //! A listing page is a separate read of every key in its range, during the page's interval. It is not a snapshot of
 //! several keys. Values are identified by their ETags, so a workload must write each body only once.

@@ -6,6 +6,7 @@
 
 pub mod attempts;
 mod recorder;
+mod releases;
 pub(crate) mod sign;
 pub(crate) mod transport;
 mod upload;
@@ -18,6 +19,8 @@ use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
 
 pub use recorder::{ClientImpact, Recorder};
+pub(crate) use releases::Release;
+pub use releases::Releases;
 pub use sign::{Credentials, CredentialsError};
 pub use transport::{Connection, Endpoint, Failure, Payload, Reply, Request, health};
 pub use upload::PART_MIN_BYTES;
@@ -41,6 +44,8 @@ pub struct Target {
     /// The maximum number of attempts of a request. A connection failure or a transient error is retried on the next
     /// endpoint.
     pub attempts: u32,
+    /// The release that each node runs.
+    pub releases: Releases,
 }
 
 /// The outcome of deleting a bucket.
@@ -263,7 +268,7 @@ impl Session {
             Ok(reply) => write_outcome(&action, reply),
             Err(failure) => failure.outcome(),
         };
-        for (call, outcome) in result.entries(&outcome) {
+        for (call, outcome) in result.entries(&outcome, !is_conditional(&action)) {
             self.recorder.record(self.client, call, action.clone(), outcome);
         }
         (result.concluded_outcome(outcome), result.response.ok())
@@ -294,30 +299,37 @@ impl Session {
         }
     }
 
-    /// Sends one attempt to the next endpoint.
-    async fn send_once(&mut self, request: &Request) -> Result<Reply, Failure> {
+    /// Sends one attempt to the next endpoint. Also returns the release that may have served it.
+    async fn send_once(&mut self, request: &Request) -> (Result<Reply, Failure>, Release) {
         self.operations += 1;
         self.endpoint_index = (self.endpoint_index + 1) % self.connections.len();
         let timeout = Duration::from_millis(RESPONSE_TIMEOUT_MS);
-        self.connections[self.endpoint_index]
+        let endpoint = &self.target.endpoints[self.endpoint_index];
+        let release_before = self.target.releases.get(endpoint);
+        let response = self.connections[self.endpoint_index]
             .exchange(request, &self.target.credentials, timeout)
-            .await
+            .await;
+        // The node may have been restarted with another binary meanwhile.
+        (response, release_before.max(self.target.releases.get(endpoint)))
+    }
+}
+
+fn is_conditional(action: &Action) -> bool {
+    match action {
+        Action::Put { condition, .. } | Action::Delete { condition, .. } | Action::Get { condition, .. } => {
+            !condition.is_always()
+        }
+        Action::List { .. } => false,
     }
 }
 
 /// Interprets the response to a write.
 fn write_outcome(action: &Action, reply: &Reply) -> Outcome {
-    let is_conditional = match action {
-        Action::Put { condition, .. } | Action::Delete { condition, .. } | Action::Get { condition, .. } => {
-            !condition.is_always()
-        }
-        Action::List { .. } => false,
-    };
     let is_other_not_found = ["NoSuchBucket", "NoSuchUpload"].iter().any(|code| reply.has_code(code));
     let reason = reply.describe();
     match reply.status {
         StatusCode::OK | StatusCode::NO_CONTENT => Outcome::Done,
-        StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND if is_conditional && !is_other_not_found => {
+        StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND if is_conditional(action) && !is_other_not_found => {
             Outcome::Refused
         }
         StatusCode::CONFLICT | StatusCode::REQUEST_TIMEOUT => Outcome::Unknown { reason },

@@ -1,4 +1,4 @@
-//! Copies, and multipart uploads of two parts, of which the first has the minimum size.
+//! Copies, and multipart uploads.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -27,7 +27,7 @@ impl Session {
 
     /// Performs a multipart upload. Only its completion is recorded in the history, because that creates the object.
     /// The value is the multipart ETag: the MD5 of the parts' MD5s, followed by the number of parts.
-    pub async fn upload(&mut self, key: &str, parts: [Bytes; 2], condition: Condition) -> Outcome {
+    pub async fn upload(&mut self, key: &str, parts: &[Bytes], condition: Condition) -> Outcome {
         let not_completed = |cause: &str| Outcome::Failed {
             reason: format!("the upload was not completed: {cause}"),
         };
@@ -36,7 +36,7 @@ impl Session {
             return not_completed("it could not be initiated");
         };
         let (mut digests, mut part_list) = (Md5::new(), String::new());
-        for (number, part) in (1..).zip(&parts) {
+        for (number, part) in (1..).zip(parts) {
             if !self.send_part(key, &id, number, part).await {
                 return not_completed("a part was not stored");
             }

@@ -161,7 +161,6 @@ impl Workload<'_> {
             true => RESTORED.to_owned(),
             false => format!("old/{number:04}"),
         };
-        // Concurrent writes of one key could leave extra versions.
         let mut doomed = Vec::new();
         for number in 0..versions + DELETED_KEYS {
             doomed.push(add(name(number), "later").await);

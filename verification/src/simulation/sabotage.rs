@@ -14,9 +14,10 @@ use trellis_link::Message;
 use trellis_locks::Mutex;
 use trellis_spec::layout::Pulled;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{Content, Request};
+use trellis_spec::register::{Content, Reply, Request};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version;
 use trellis_storage::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 
 use super::backup::LAYOUTS;
@@ -43,13 +44,15 @@ pub enum Sabotage {
     EmptyPulls,
     /// A node that tries to purge tombstones receives confirmations from replicas that do not have them.
     FalseReports,
+    /// For a quarter of the stamps, replicas store a write but report a rejection, so its coordinator repeats it.
+    FalseRejections,
 }
 
 impl Sabotage {
     /// Wraps a node's row store, if this bug affects it. `one_in` replaces the rate of a bug that triggers randomly.
     pub(crate) fn wrap_rows(self, rows: Arc<dyn Rows>, env: &Env, one_in: Option<u64>) -> Arc<dyn Rows> {
         match self {
-            Sabotage::None | Sabotage::EmptyPulls | Sabotage::FalseReports => rows,
+            Sabotage::None | Sabotage::EmptyPulls | Sabotage::FalseReports | Sabotage::FalseRejections => rows,
             Sabotage::EagerWrites | Sabotage::DirtyReads | Sabotage::LostBatches | Sabotage::OldCopies => {
                 Arc::new(SabotagedRows {
                     rows,
@@ -69,7 +72,7 @@ impl Sabotage {
                 ..result
             },
             Sabotage::None | Sabotage::EagerWrites | Sabotage::LostBatches => result,
-            Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports => result,
+            Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports | Sabotage::FalseRejections => result,
         }
     }
 }
@@ -119,9 +122,42 @@ impl MessageSabotage {
                 let forged = |(key, ballot): (&RowKey, &Stamp)| *tombstones.get(key).unwrap_or(ballot);
                 Some(CallReply::Reported(keys.iter().zip(ballots).map(forged).collect()))
             }
+            (Sabotage::FalseRejections, ..) => false_rejection(call, reply),
             _ => None,
         }
     }
+}
+
+/// The rejection that replaces the acceptance of a write.
+fn false_rejection(call: &Call, reply: &CallReply) -> Option<CallReply> {
+    let mut falsified = reply.clone();
+    match (call, &mut falsified) {
+        (Call::Row { request, .. }, CallReply::Row { reply, .. }) => reject(request, reply)?,
+        (
+            Call::Key {
+                request: version::Request::Row(_, request),
+                ..
+            },
+            CallReply::Key {
+                response: version::Response::Current { reply, .. },
+                ..
+            },
+        ) => reject(request, reply)?,
+        _ => return None,
+    }
+    Some(falsified)
+}
+
+/// Changes the reply if the stamp of the write is selected, so that all replicas treat a write alike.
+fn reject<V>(request: &Request<V>, reply: &mut Reply<V>) -> Option<()> {
+    let (Request::Write(value), Reply::Accept) = (request, &*reply) else {
+        return None;
+    };
+    let seen = Stamp {
+        time: value.ballot.time + 1,
+        ..value.ballot
+    };
+    seen.time.is_multiple_of(4).then(|| *reply = Reply::Nack { seen })
 }
 
 impl Display for Sabotage {
@@ -134,6 +170,7 @@ impl Display for Sabotage {
             Sabotage::OldCopies => "old-copies",
             Sabotage::EmptyPulls => "empty-pulls",
             Sabotage::FalseReports => "false-reports",
+            Sabotage::FalseRejections => "false-rejections",
         })
     }
 }
@@ -200,7 +237,8 @@ impl Rows for SabotagedRows {
         match self.sabotage {
             Sabotage::EagerWrites => Box::pin(std::future::ready(Ok(()))),
             Sabotage::None | Sabotage::DirtyReads | Sabotage::LostBatches => self.rows.durable(position),
-            Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports => self.rows.durable(position),
+            Sabotage::OldCopies | Sabotage::EmptyPulls => self.rows.durable(position),
+            Sabotage::FalseReports | Sabotage::FalseRejections => self.rows.durable(position),
         }
     }
 }

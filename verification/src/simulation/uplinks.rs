@@ -11,7 +11,6 @@ use futures_util::future::join_all;
 use md5::{Digest, Md5};
 use trellis_cluster::Limits;
 use trellis_s3api::object::Etag;
-use trellis_spec::register::WriteMode;
 
 use super::checks::redundancy;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
@@ -47,8 +46,6 @@ pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
         .map(|_| sim.choose(Choice::Uplink, *sim.pick(&UPLINKS)))
         .collect();
     params.limits = Limits {
-        // With `WriteMode::Strict`, a write could have an unknown outcome without any fault.
-        unconditional_writes: WriteMode::Available,
         request_deadline_ms: defaults.request_deadline_ms,
         block_deadline_ms: BLOCK_TIMEOUT_MS,
         block_bytes: BLOCK_BYTES,

@@ -22,7 +22,7 @@ const KEY_PERIOD_MS: u128 = 3_000;
 /// blocks.
 const LONG_BODY_BYTES_MAX: usize = 300_000;
 const SHORT_BODY_BYTES_MAX: usize = 2_000;
-/// Multipart uploads are rare, because one costs as much as a few thousand other operations.
+/// Uploads of two parts are rare, because one costs as much as a few thousand other operations.
 const UPLOADS_ONE_IN: u32 = 2_000;
 
 /// The parameters of the workload.
@@ -34,6 +34,8 @@ pub struct Mixed {
     pub keys: u32,
     /// How long the clients run.
     pub duration: Duration,
+    /// The percentage of operations that are unconditional multipart uploads of one small part.
+    pub upload_percent: u32,
     /// Determines the clients' choices, but not their timing or results.
     pub seed: u64,
 }
@@ -132,6 +134,10 @@ impl Client {
         if self.rng.u32(0..UPLOADS_ONE_IN) == 0 {
             return self.upload(key, condition).await;
         }
+        if self.rng.u32(0..100) < self.mixed.upload_percent {
+            let parts = [self.body()];
+            return self.session.upload(key, &parts, Condition::Always).await;
+        }
         match self.rng.u32(0..100) {
             0..30 => self.read_and_replace(key).await,
             30..35 => self.session.head(key).await,
@@ -179,7 +185,7 @@ impl Client {
         let mut first = self.body().to_vec();
         first.resize(first.len().max(PART_MIN_BYTES), self.rng.u8(..));
         let parts = [first.into(), self.body()];
-        self.session.upload(key, parts, condition).await
+        self.session.upload(key, &parts, condition).await
     }
 
     /// Generates a body that is unique within the run.

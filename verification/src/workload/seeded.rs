@@ -397,13 +397,12 @@ impl RunKind {
     }
 
     fn work(self, seed: u64) -> WorkloadSpec {
-        let mixed = |keys, duration| {
-            WorkloadSpec::Mixed(mixed::Mixed {
-                clients: 16,
-                keys,
-                duration,
-                seed,
-            })
+        let mixed = |keys, duration| mixed::Mixed {
+            clients: 16,
+            keys,
+            duration,
+            upload_percent: 0,
+            seed,
         };
         match self {
             Race => WorkloadSpec::Race(race::Race { clients: 32, keys: 100 }),
@@ -416,9 +415,9 @@ impl RunKind {
                 duration: RUN_TIME,
                 seed,
             }),
-            Mixed | Crashes | Copies => mixed(6, RUN_TIME),
-            Clocks => mixed(1, LONG_RUN_TIME),
-            Cuts | Layouts | Sleepers => mixed(6, LONG_RUN_TIME),
+            Mixed | Crashes | Copies => WorkloadSpec::Mixed(mixed(6, RUN_TIME)),
+            Clocks => WorkloadSpec::Mixed(mixed(1, LONG_RUN_TIME)),
+            Cuts | Layouts | Sleepers => WorkloadSpec::Mixed(mixed(6, LONG_RUN_TIME)),
         }
     }
 }

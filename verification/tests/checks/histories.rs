@@ -258,23 +258,39 @@ fn pages_are_reads_of_every_key_in_their_range() {
 }
 
 #[test]
+fn write_that_takes_effect_twice_is_detected() {
+    for outcome in [Outcome::Done, unknown()] {
+        let overwritten = [put(30, 40, "b"), get(50, 60, Some("b"))];
+        let repeated_put = [
+            put_if(0, 100, "a", Condition::Always, outcome.clone()),
+            get(10, 20, Some("a")),
+            get(70, 80, Some("a")),
+        ];
+        let repeated_delete = [
+            delete_if(0, 100, Condition::Always, outcome),
+            put(1, 2, "a"),
+            get(10, 20, None),
+            get(70, 80, None),
+        ];
+        for repeated in [&repeated_put[..], &repeated_delete[..]] {
+            let history = [&overwritten[..], repeated].concat();
+            assert_valid(&history[..history.len() - 1]);
+            assert_violation(Kind::NotLinearizable, &history);
+            // A client's retry is a second write.
+            assert_valid(&[&history[..], &repeated[..1]].concat());
+        }
+    }
+}
+
+#[test]
 fn histories_that_the_specification_allows_are_accepted() {
-    // An unconditional write may take effect several times inside its interval, even around a conditional one.
-    assert_valid(&[
-        put(0, 100, "a"),
-        get(10, 20, Some("a")),
-        put_if(30, 40, "b", if_match("a"), Outcome::Done),
-        get(50, 60, Some("b")),
-        get(70, 80, Some("a")),
-        get(110, 120, Some("a")),
-    ]);
     // A write of unknown outcome may take effect at any later time, or never.
     let uncertain = put_if(0, 10, "a", Condition::Always, unknown());
     assert_valid(&[
         uncertain.clone(),
         get(20, 30, None),
-        get(40, 50, Some("a")),
-        put(60, 70, "b"),
+        put(40, 50, "b"),
+        get(60, 70, Some("b")),
         get(80, 90, Some("a")),
     ]);
     assert_valid(&[uncertain, get(20, 30, None)]);

@@ -8,9 +8,11 @@ use crate::tidy::{collect_text_files, root};
 const JOB_DIRECTORIES: [&str; 2] = ["node/cluster/src/jobs", "node/store/src/workers"];
 
 /// The public writes of the coordinator, the request that purges tombstones, and the stored key of a row.
-const FORBIDDEN: [&str; 6] = [
+const FORBIDDEN: [&str; 8] = [
     ".discard_version(",
     ".write(",
+    ".write_once(",
+    ".write_once_under(",
     ".write_row(",
     ".write_row_under(",
     "Call::Forget",

@@ -18,6 +18,7 @@ const LOAD: Mixed = Mixed {
     clients: 2,
     keys: 8,
     duration: Duration::from_millis(300),
+    upload_percent: 0,
     seed: 1,
 };
 

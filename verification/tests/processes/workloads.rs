@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trellis_verification::s3client::attempts::SDK_DEFAULT_ATTEMPTS;
-use trellis_verification::s3client::{Credentials, Endpoint, Target};
+use trellis_verification::s3client::{Credentials, Endpoint, Releases, Target};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
 use super::faulty_store::{Bug, FaultyStore};
@@ -22,6 +22,7 @@ fn target(store: &FaultyStore) -> Target {
         credentials,
         bucket: "faulty".to_owned(),
         attempts: 1,
+        releases: Releases::default(),
     }
 }
 
@@ -50,6 +51,7 @@ async fn mixed(bug: Bug, duration: Duration) -> Outcome {
             clients: 4,
             keys: 4,
             duration,
+            upload_percent: 0,
             seed: 7,
         },
     )

@@ -280,6 +280,15 @@ fn stale_row_reads_are_detected() {
 }
 
 #[test]
+fn repeated_writes_are_detected() {
+    let options = format!(
+        "{PLAIN} --nodes 3 --sabotage false-rejections --safety-max-s 3 --spare links --spare processes {CHEAP} \
+         --force partitions=1 replicas=3 clients=6 keys=1 think-time-ms=2"
+    );
+    Runs::forced([&options]).assert_sabotage_detected(NOT_LINEARIZABLE);
+}
+
+#[test]
 fn empty_pulls_by_a_new_owner_are_detected() {
     let options = format!(
         "--profile varied --nodes 3 --sabotage empty-pulls --safety-max-s 2 --spare clocks --spare disks {CHEAP} \

@@ -56,6 +56,16 @@ fn rows_that_a_new_owner_did_not_receive_are_detected() {
     Runs::forced([&options]).assert_sabotage_detected(ANY_VIOLATION);
 }
 
+#[test]
+fn extra_versions_are_detected() {
+    let options = format!(
+        "--profile versions --nodes 3 --sabotage false-rejections --safety-max-s 2 --spare layouts --spare clocks \
+         --spare disks --spare links --spare processes {CHEAP} pace=varied early-setup=true clients=4 keys=2 \
+         think-time-ms=20 partitions=1 replicas=3 limits.gc_interval_ms=1000"
+    );
+    Runs::forced([&options]).assert_sabotage_detected("RepeatedWrite");
+}
+
 mod extended {
     use super::*;
 

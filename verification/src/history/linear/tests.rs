@@ -144,3 +144,31 @@ fn a_long_run_of_unknown_outcomes_stays_cheap() {
     }
     assert_eq!(check(&steps), Linearizability::Linearizable);
 }
+
+/// Each of 32 concurrent writes of the same few states can explain each read, but only one of them.
+#[test]
+fn racing_writes_explain_as_many_changes_as_there_are_writes() {
+    let history = |reads: u64, end: Option<u64>| {
+        let state = |number: u64| [State::Value(0), State::Absent][usize::from(number % 2 == 1)];
+        let write = |number| Step {
+            operation: 0,
+            call: 0,
+            end,
+            effect: Effect::Write {
+                to: state(number),
+                guard: Guard::Always,
+            },
+        };
+        let read = |number| Step {
+            operation: 0,
+            call: 10 * number + 1,
+            end: Some(10 * number + 2),
+            effect: Effect::Observed(state(number)),
+        };
+        Vec::from_iter((0..32).map(write).chain((0..reads).map(read)))
+    };
+    for end in [Some(1000), None] {
+        assert_eq!(check(&history(32, end)), Linearizability::Linearizable);
+        assert_eq!(check(&history(33, end)), Linearizability::Violated { step: 64 });
+    }
+}

@@ -1,15 +1,13 @@
 //! What the operations on a key show about its versions, and which writes and deletions can explain that. A version's
 //! *stamp* is the number in its ID, which orders the versions.
-//!
-//! An *attempt* is one try of a write. A write that is retried can leave an additional version, which no response to
-//! that write names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::lock::{Bypass, Lock, LockChange, Retention};
 use trellis_s3api::settings::versioning::Versioning;
 
+use super::creators::{self, Candidates};
 use super::lifetime::{Lifetime, lifetimes};
 use super::register::Register;
 use super::{Action, Attributes, Content, Id, KeyHistory, Operation, Outcome, Source, Span, Window};
@@ -22,6 +20,8 @@ pub(super) struct Evidence<'a> {
     pub(super) versions: BTreeMap<u128, Lifetime<'a>>,
     /// The start of the first write that can have created each version.
     pub(super) created_after: BTreeMap<u128, u64>,
+    /// The versions for which no write remains, because each write creates at most one.
+    pub(super) surplus: BTreeSet<u128>,
     /// The earliest time at which each version can have been deleted.
     pub(super) deletable_after: BTreeMap<u128, u64>,
     /// The content of the null version.
@@ -43,6 +43,7 @@ impl<'a> Evidence<'a> {
             history,
             versions: lifetimes(&history.operations),
             created_after: BTreeMap::new(),
+            surplus: BTreeSet::new(),
             deletable_after: BTreeMap::new(),
             null: Register::default(),
             attributes: BTreeMap::new(),
@@ -90,21 +91,25 @@ impl<'a> Evidence<'a> {
 
     fn add_creations(&mut self) {
         let writes: Vec<_> = self.writes().map(|write| (write, self.contents(write))).collect();
+        let mut candidates = Candidates::new();
         for stamp in self.versions.keys().copied().collect::<Vec<_>>() {
             let version = &self.versions[&stamp];
             let (content, acknowledged, end) = (version.content, version.acknowledged, version.created_by.0);
-            for (write, contents) in &writes {
+            let creators = candidates.entry(stamp).or_default();
+            for (number, (write, contents)) in writes.iter().enumerate() {
                 let is_creator = match acknowledged {
                     Some(acknowledged) => acknowledged == *write,
-                    None => may_leave_attempt(write),
+                    None => may_leave_unnamed_version(write),
                 };
                 if is_creator && write.span.start < end && content.is_some_and(|content| contents.contains(content)) {
+                    creators.push(number);
                     let start = self.created_after.entry(stamp).or_insert(u64::MAX);
                     *start = write.span.start.min(*start);
                     self.add_initial_attributes(Id::Stamped(stamp), write, Span { end, ..write.span });
                 }
             }
         }
+        self.surplus = creators::unmatched(&candidates);
     }
 
     fn add_null_writes(&mut self) {
@@ -118,7 +123,7 @@ impl<'a> Evidence<'a> {
                 },
             );
         }
-        // Once the null version has been locked, a delayed attempt of an earlier write can no longer replace it.
+        // Once the null version has been locked, an earlier write with an unknown outcome can no longer replace it.
         let locks = self.history.operations.iter().filter(|operation| {
             matches!(operation.action, Action::ChangeLock(Id::Null, _)) && operation.outcome == Outcome::Done
         });
@@ -127,21 +132,22 @@ impl<'a> Evidence<'a> {
             let Action::Write(source, _, versioning) = &write.action else {
                 continue;
             };
-            let attempts = Span { end, ..write.span };
+            let delayed = Span { end, ..write.span };
             match &write.outcome {
                 Outcome::Written(Id::Null, content) => {
                     self.null.write(Some(content.clone()), write.span);
                     self.add_initial_attributes(Id::Null, write, write.span);
                 }
                 Outcome::Done => self.null.write(None, write.span),
-                _ if *versioning == Some(Versioning::Enabled) => continue,
+                Outcome::Written(Id::Stamped(_), _) => {}
+                _ if *versioning == Some(Versioning::Enabled) => {}
                 _ => {
                     for content in self.contents(write) {
-                        self.null.may_write(Some(content), attempts);
+                        self.null.may_write(Some(content), delayed);
                     }
-                    self.add_initial_attributes(Id::Null, write, attempts);
+                    self.add_initial_attributes(Id::Null, write, delayed);
                     if *source == Source::Marker && *versioning != Some(Versioning::Suspended) {
-                        self.null.may_write(None, attempts);
+                        self.null.may_write(None, delayed);
                     }
                 }
             }
@@ -273,10 +279,9 @@ impl<'a> Evidence<'a> {
         let version = &self.versions[&stamp];
         let newer = self.created_after.range(stamp + 1..).map(|(_, start)| *start);
         // These writes may have created a version without a known stamp, which can be newer than this one.
-        let unordered = self.writes().filter(|write| match write.outcome {
-            Outcome::Written(Id::Null, _) | Outcome::Unknown(_) => true,
-            _ => matches!(write.action, Action::Write(_, _, None)),
-        });
+        let is_unordered =
+            |write: &&Operation| matches!(write.outcome, Outcome::Written(Id::Null, _) | Outcome::Unknown(_));
+        let unordered = self.writes().filter(is_unordered);
         let successors = newer.chain(unordered.map(|write| write.span.start));
         let noncurrent = successors.min().map(|start| start + age);
 
@@ -291,11 +296,8 @@ impl<'a> Evidence<'a> {
 }
 
 /// Whether a write can have created a version that its response did not name.
-pub(super) fn may_leave_attempt(write: &Operation) -> bool {
-    let Action::Write(_, condition, versioning) = &write.action else {
-        return false;
-    };
-    matches!(versioning, None | Some(Versioning::Enabled)) && (condition.is_always() || write.is_unknown())
+pub(super) fn may_leave_unnamed_version(write: &Operation) -> bool {
+    write.is_unknown() && matches!(write.action, Action::Write(_, _, None | Some(Versioning::Enabled)))
 }
 
 /// A lock with only this retention.

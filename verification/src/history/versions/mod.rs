@@ -8,6 +8,7 @@
 // Most rules concern a few kinds of requests and responses, and do not constrain the others.
 #![allow(clippy::wildcard_enum_match_arm)]
 
+mod creators;
 mod evidence;
 mod lifetime;
 mod register;
@@ -155,6 +156,8 @@ pub enum Outcome {
 pub enum Rule {
     /// No write can have created the version with this content.
     UnwrittenVersion,
+    /// A write created more than one version, or its null version returned after it had been replaced.
+    RepeatedWrite,
     /// A version is missing, although nothing can have deleted it.
     LostVersion,
     /// A version was returned after it had been deleted.

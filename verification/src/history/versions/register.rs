@@ -18,7 +18,7 @@ impl<V> Default for Register<V> {
 }
 
 impl<V: Clone + PartialEq> Register<V> {
-    /// Adds a write that may have taken effect, any number of times, during `span`.
+    /// Adds a write that may have taken effect during `span`.
     pub(super) fn may_write(&mut self, value: V, span: Span) {
         self.writes.push((value, span));
     }
@@ -45,6 +45,17 @@ impl<V: Clone + PartialEq> Register<V> {
         writes.any(|(value, written_during)| {
             written_during.start < span.end && accepts(value, *written_during) && !is_replaced(value, *written_during)
         })
+    }
+
+    /// Whether a value that has only one write was observed, and then another value, both before `span`.
+    pub(super) fn has_returned(&self, value: &V, span: Span) -> bool {
+        let writes = self.writes.iter().filter(|(written, _)| written == value);
+        let sightings = self.observations.iter().filter(|(observed, _)| observed == value);
+        let Some(written_by) = sightings.map(|(_, during)| during.end).min() else {
+            return false;
+        };
+        let mut others = self.observations.iter().filter(|(observed, _)| observed != value);
+        writes.count() == 1 && others.any(|(_, during)| written_by < during.start && during.end < span.start)
     }
 
     /// Whether the register can have held a value that satisfies `accepts` at some time during `span`.

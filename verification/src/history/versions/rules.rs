@@ -1,13 +1,10 @@
 //! The rules that the evidence about a key must satisfy. A version's *stamp* is the number in its ID, which orders the
 //! versions.
-//!
-//! An *attempt* is one try of a write. A write that is retried can leave an additional version, which no response to
-//! that write names.
 
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::versioning::Versioning;
 
-use super::evidence::{Evidence, may_leave_attempt, null_content, retention_lock};
+use super::evidence::{Evidence, may_leave_unnamed_version, null_content, retention_lock};
 use super::lifetime::Lifetime;
 use super::{Action, Attributes, Content, Id, Operation, Outcome, Rule, Span, Violation, Window};
 
@@ -34,6 +31,7 @@ pub(super) fn violations(evidence: &Evidence<'_>) -> Vec<Violation> {
             (Rule::MalformedPage, is_well_formed(operation)),
             (Rule::OutOfOrder, evidence.is_in_order(operation)),
             (Rule::WrongNullVersion, evidence.has_valid_null(operation)),
+            (Rule::RepeatedWrite, !evidence.has_returned_null(operation)),
             (Rule::WrongCurrentVersion, evidence.has_valid_current(operation)),
             (Rule::WrongAttributes, evidence.has_valid_attributes(operation)),
             (Rule::LockIgnored, evidence.respects_retention(operation)),
@@ -51,8 +49,20 @@ pub(super) fn violations(evidence: &Evidence<'_>) -> Vec<Violation> {
 
 impl Evidence<'_> {
     fn check_lifetime(&self, stamp: u128, version: &Lifetime<'_>) -> Option<(Rule, usize)> {
-        if !self.created_after.contains_key(&stamp) {
-            return Some((Rule::UnwrittenVersion, version.created_by.1));
+        if self.surplus.contains(&stamp) {
+            let (created_by, sighting) = version.created_by;
+            let has_content = |write| {
+                version
+                    .content
+                    .is_some_and(|content| self.contents(write).contains(content))
+            };
+            let is_written = self
+                .writes()
+                .any(|write| write.span.start < created_by && has_content(write));
+            return Some(match is_written {
+                true => (Rule::RepeatedWrite, sighting),
+                false => (Rule::UnwrittenVersion, sighting),
+            });
         }
         let (deleted_by, proof) = version.deleted_by?;
         if !self.deletable_after.contains_key(&stamp) {
@@ -95,6 +105,11 @@ impl Evidence<'_> {
 
     fn has_valid_null(&self, operation: &Operation) -> bool {
         null_content(operation).is_none_or(|found| self.null.may_hold(operation.span, |content| *content == found))
+    }
+
+    /// Whether the operation found a null version that was written only once, and had been replaced since.
+    fn has_returned_null(&self, operation: &Operation) -> bool {
+        null_content(operation).is_some_and(|found| found.is_some() && self.null.has_returned(&found, operation.span))
     }
 
     fn has_valid_current(&self, operation: &Operation) -> bool {
@@ -156,17 +171,12 @@ impl Evidence<'_> {
             .may_hold(span, |null| accepts(null.as_ref().map(|null| (Id::Null, null))))
     }
 
-    /// Whether an attempt can have left a version whose ETag satisfies `accepts`, which was current during `span`, and
-    /// which a lifecycle rule removed before any response named its ID.
+    /// Whether a write with an unknown outcome can have left a version whose ETag satisfies `accepts`, which was current
+    /// during `span`, and which a lifecycle rule removed before any response named its ID.
     fn may_be_unobserved(&self, span: Span, accepts: &dyn Fn(Option<&str>) -> bool) -> bool {
-        let may_be_current = |write: &Operation| match write.outcome {
-            // The acknowledged version is newer than the other attempts of its write.
-            Outcome::Written(Id::Stamped(stamp), _) => !self.outlives(stamp, span) || write.span.end > span.start,
-            _ => true,
-        };
         self.history.noncurrent_expiry.is_some()
             && self.writes().any(|write| {
-                let may_exist = write.span.start < span.end && may_leave_attempt(write) && may_be_current(write);
+                let may_exist = write.span.start < span.end && may_leave_unnamed_version(write);
                 may_exist && self.contents(write).iter().any(|content| accepts(content.etag()))
             })
     }

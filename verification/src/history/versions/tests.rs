@@ -128,8 +128,7 @@ fn versions_stay_until_they_are_deleted_and_never_return() {
 }
 
 #[test]
-fn only_unconditional_writes_and_unknown_outcomes_explain_extra_versions() {
-    assert_valid(&[put(2, "a"), list(&[(2, "a")]), list(&[(2, "a"), (1, "a")])]);
+fn only_unknown_outcomes_explain_versions_that_no_response_named() {
     assert_valid(&[
         put(2, "a"),
         unknown(put(1, "b")),
@@ -138,10 +137,39 @@ fn only_unconditional_writes_and_unknown_outcomes_explain_extra_versions() {
     ]);
     assert_violates(Rule::LostVersion, &[unknown(put(1, "a")), get(1, "a"), list(&[])]);
     assert_violates(
-        Rule::UnwrittenVersion,
+        Rule::RepeatedWrite,
         &[put_if(2, "a", Condition::Absent), list(&[(2, "a"), (1, "a")])],
     );
     assert_violates(Rule::UnwrittenVersion, &[put(1, "a"), put(2, "b"), get(2, "a")]);
+}
+
+#[test]
+fn a_write_creates_at_most_one_version_or_marker() {
+    for etag in ["a", ""] {
+        let failed = unknown(put(1, etag));
+        let both = list(&[(2, etag), (1, etag)]);
+        assert_violates(Rule::RepeatedWrite, &[put(2, etag), both.clone()]);
+        assert_violates(Rule::RepeatedWrite, &[failed.clone(), both.clone()]);
+        assert_valid(&[failed.clone(), put(2, etag), both.clone()]);
+        assert_valid(&[failed.clone(), failed.clone(), both.clone()]);
+        assert_violates(Rule::RepeatedWrite, &[failed.clone(), both.clone(), failed.clone()]);
+        // Only the first write can have created the newer version.
+        assert_valid(&[failed.clone(), get(2, etag), failed, both]);
+    }
+}
+
+#[test]
+fn a_write_during_a_change_of_versioning_is_either_a_null_version_or_another() {
+    let racing = |number| (write("a", Condition::Always, None), put(number, "a").1);
+    assert_violates(Rule::WrongNullVersion, &[racing(1), list(&[(1, "a"), (0, "a")])]);
+    assert_violates(Rule::RepeatedWrite, &[racing(0), list(&[(0, "a"), (1, "a")])]);
+}
+
+#[test]
+fn a_null_version_does_not_return_after_its_successor() {
+    let failed = unknown(put(0, "a"));
+    assert_valid(&[failed.clone(), put(0, "b"), get(0, "a")]);
+    assert_violates(Rule::RepeatedWrite, &[failed, get(0, "a"), put(0, "b"), get(0, "a")]);
 }
 
 #[test]

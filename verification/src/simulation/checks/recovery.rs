@@ -1,13 +1,10 @@
 //! The setup before the faults, and the checks of the recovery phase after them.
 //!
-//! The [simulation module](crate::simulation) describes the phases. *Strict mode* is the setting [`WriteMode::Strict`]
-//! for unconditional writes: a write that encounters a newer *stamp* (version number) reports an unknown outcome
-//! instead of retrying.
+//! The [simulation module](crate::simulation) describes the phases.
 
 use std::time::Duration;
 
 use trellis_s3api::bucket::BucketInfo;
-use trellis_spec::register::WriteMode;
 
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
@@ -41,8 +38,7 @@ pub(crate) async fn set_up(world: &World) {
     let session = Session::new(INSPECTOR, world, WaitMode::Forever);
     for _ in 0..ATTEMPTS_MAX {
         let created = session.create_bucket(0, MAIN_BUCKET).await;
-        // In strict mode, a write has an unknown outcome if anti-entropy repair runs a Paxos round on its row before it
-        // finishes.
+        // The outcome is unknown if anti-entropy repair runs a Paxos round on the row before the write finishes.
         if created != Outcome::Done {
             drop(session.find_bucket(0, MAIN_BUCKET).await);
         }
@@ -215,18 +211,14 @@ impl<'a> Inspector<'a> {
         }
     }
 
-    /// Writes a key, and checks that the outcome is one of `expected`. In strict mode, a write that encounters a newer
-    /// stamp has an unknown outcome, so it is retried once, with a higher stamp.
+    /// Writes a key, and checks that the outcome is one of `expected`.
     async fn write(&self, node: usize, path: &ObjectPath, condition: Condition, expected: &[Outcome]) {
         let size = if self.world.sim.percent(50) {
             Size::Large
         } else {
             Size::Small
         };
-        let mut outcome = self.session.put(node, path, size, condition.clone()).await;
-        if condition.is_always() && self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
-            outcome = self.session.put(node, path, size, condition.clone()).await;
-        }
+        let outcome = self.session.put(node, path, size, condition.clone()).await;
         if !expected.contains(&outcome) {
             self.fail(
                 path,
@@ -236,17 +228,10 @@ impl<'a> Inspector<'a> {
     }
 
     async fn delete(&self, node: usize, path: &ObjectPath) {
-        let mut outcome = self.session.delete(node, path, Condition::Always).await;
-        if self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
-            outcome = self.session.delete(node, path, Condition::Always).await;
-        }
+        let outcome = self.session.delete(node, path, Condition::Always).await;
         if outcome != Outcome::Done {
             self.fail(path, &format!("deleting it at node {node} ended with {outcome:?}"));
         }
-    }
-
-    fn is_strict(&self) -> bool {
-        self.world.params.limits.unconditional_writes == WriteMode::Strict
     }
 
     /// Checks that transient buckets can still be created and deleted, and that deleted buckets stay empty.

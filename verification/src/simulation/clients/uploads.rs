@@ -175,8 +175,9 @@ impl Session {
         etag.as_str().to_owned()
     }
 
-    /// Completes the upload, and retries if the outcome is unknown. A conditional completion is not retried, because
-    /// the retry would be a separate write if the object had been deleted in between.
+    /// Completes the upload, and retries if the outcome is unknown. Each attempt is a separate write. All of them start
+    /// with the first, because a retry can return the result of an earlier attempt. A conditional completion is not
+    /// retried.
     async fn complete(
         &self,
         node: usize,
@@ -188,7 +189,12 @@ impl Session {
         let (attempts, mut node) = (if condition.is_always() { ATTEMPTS_MAX } else { 1 }, node);
         let value = self.multipart_etag(parts);
         let call = self.world.journal.now();
-        let mut outcome = Outcome::Unknown { reason: String::new() };
+        let action = Action::Put {
+            key: path.name(),
+            value: value.clone(),
+            condition: condition.clone(),
+        };
+        self.world.counters.count("the completion of an upload was requested");
         for _ in 0..attempts {
             let response = self
                 .send_completion(node, path, upload, named_parts(parts), &condition)
@@ -200,28 +206,16 @@ impl Session {
                     .journal
                     .fail_key(path.name(), format!("completed as {}, not as {value}", object.etag));
             }
-            outcome = self.write_outcome(response, &condition);
+            let outcome = self.write_outcome(response, &condition);
+            if outcome == Outcome::Done && parts.len() > 1 {
+                self.world.counters.count("an upload of several parts was completed");
+            }
+            self.record(call, action.clone(), outcome.clone());
             if !matches!(outcome, Outcome::Unknown { .. } | Outcome::Failed { .. }) {
                 break;
             }
-            outcome = Outcome::Unknown {
-                reason: "no definite response".to_owned(),
-            };
             node = self.world.sim.below(self.world.cluster.len());
         }
-        self.world.counters.count("the completion of an upload was requested");
-        if outcome == Outcome::Done && parts.len() > 1 {
-            self.world.counters.count("an upload of several parts was completed");
-        }
-        self.record(
-            call,
-            Action::Put {
-                key: path.name(),
-                value,
-                condition,
-            },
-            outcome,
-        );
     }
 
     /// Sends an invalid completion, which must have no effect. The upload can still be completed afterwards. If the

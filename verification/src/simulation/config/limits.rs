@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use trellis_cluster::Limits;
-use trellis_spec::register::WriteMode;
 
 use super::features::Feature;
 use super::params::{ClockSkew, Params};
@@ -30,8 +29,9 @@ pub(super) fn draw_limits(sim: &SimHandle, params: &Params) -> Limits {
 }
 
 fn common_limits(sim: &SimHandle, flush: Duration) -> Limits {
+    // The result is unused, but without this draw every regression seed would select another run.
+    sim.below(3);
     Limits {
-        unconditional_writes: *sim.pick(&[WriteMode::Available, WriteMode::Available, WriteMode::Strict]),
         tombstone_age_s: *sim.pick(&[1, 1, 5]),
         request_deadline_ms: sim.between(500, 3_000) + flush_wait_ms(flush),
         block_deadline_ms: 3_000,

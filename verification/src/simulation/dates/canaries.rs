@@ -331,8 +331,7 @@ fn lifecycle(actions: &str) -> (Setting, Option<String>) {
 async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Option<String>)]) -> BucketInfo {
     let name = BucketName::parse(name).expect("the name is valid");
     let response = session.send(0, |store| async move {
-        // If nodes do not retry conflicting writes (`WriteMode::Strict`), the outcome of a creation can be unknown
-        // without any fault.
+        // The outcome is unknown if anti-entropy repair runs a Paxos round on the row before the write finishes.
         for _ in 0..WRITE_ATTEMPTS {
             if store.create_bucket(&origin(), &name, None).await.is_ok() {
                 break;

@@ -348,6 +348,10 @@ impl Network for InterceptedNetwork {
         })
     }
 
+    fn version(&self, peer: PeerId) -> Option<u16> {
+        self.network.version(peer)
+    }
+
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         self.network.round_trip(to)
     }

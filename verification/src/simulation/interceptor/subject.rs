@@ -12,7 +12,8 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::layout::{Layout, Partition, Refusal, View, pulled_rows};
 use trellis_spec::peer::{Call, CallReply, Envelope};
-use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Placement, RowKey, gate_and_fence_keys};
+use trellis_spec::register::{Purpose, Reply, Request};
+use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Gate, Placement, RowKey, gate_and_fence_keys};
 use trellis_spec::stamp::Stamp;
 
 use super::response;
@@ -53,7 +54,7 @@ impl Subject {
         }
     }
 
-    /// A substitute reply to a request that a node sends while it copies a partition, but that the model does not have.
+    /// A substitute reply to a request that the scenario does not have: a reservation, or a part of copying a partition.
     /// If the request were delivered, the replica would learn the sender's layouts earlier than in the model.
     pub(crate) fn intercept(&self, message: &Message) -> Option<Message> {
         let Subject::Rows(rows) = self else { return None };
@@ -61,6 +62,21 @@ impl Subject {
         let request = decode::<Envelope>(&message.head).ok()?;
         if request.partition != rows.partition && Some(request.partition) != block_partition {
             return None;
+        }
+        // The writes of a scenario send their values to all replicas, as a write does once a majority has agreed.
+        if let Call::Row {
+            request:
+                Request::Prepare {
+                    purpose: Purpose::Reserve { .. },
+                    ..
+                },
+            ..
+        } = request.call
+        {
+            return Some(response(&CallReply::Row {
+                reply: Reply::Accept,
+                gate: Gate::Open,
+            }));
         }
         // A node pulls the gates separately first. The model has no such pull: its first page of rows also carries the
         // gate and the limit up to which tombstones were purged.

@@ -6,10 +6,8 @@
 use std::time::Duration;
 
 use trellis_cluster::Limits;
-use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::OpIndex;
 use trellis_model::worlds::rows::{ReplayAction, ReplayPlan};
-use trellis_spec::register::WriteMode;
 
 /// The straggler timeout of operations that time out in the scenario. All others use [`FOREVER`].
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +26,7 @@ pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
     let operation = node_index
         .checked_sub(plan.replicas.into())
         .and_then(|op| plan.ops.get(op));
-    let (Some(scenario), Some(operation)) = (&plan.block, operation) else {
+    let (Some(scenario), Some(_)) = (&plan.block, operation) else {
         return limits;
     };
     // An upload's deadline for writing its object must match the model's. A node adds the maximum clock skew to that
@@ -38,10 +36,6 @@ pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
         clock_skew_max_ms: 0,
         upload_timeout_max_s: valid_s,
         upload_timeout_min_s: valid_s,
-        unconditional_writes: match operation.kind == Kind::Delete {
-            true => WriteMode::Strict,
-            false => plan.mode,
-        },
         ..limits
     }
 }
@@ -50,7 +44,6 @@ pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
 pub(super) fn shared_limits(plan: &ReplayPlan) -> Limits {
     let forever = ms(FOREVER);
     Limits {
-        unconditional_writes: plan.mode,
         request_deadline_ms: forever,
         straggler_timeout_ms: forever,
         linger_ms: forever,

@@ -16,6 +16,7 @@
 //!
 //! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
 //!   then passes, for all operations that time out in it.
+//! - The writes of a scenario reserve nothing. Every reservation therefore succeeds without reaching its replica.
 //! - A coordinator that gives up in the model crashes: its client gets no response, and its messages stay in flight.
 //! - Reads of a bucket's row and gate are not held, because the model's deletion already knows the bucket whereas a
 //!   node must read it. The contents of these rows are not compared. Scans of uploads, which the model does not have,

@@ -168,12 +168,14 @@ impl Requester {
         self.record_write(path, start, Source::Upload(etag, attributes), condition, result)
     }
 
-    /// Writes an object as a multipart upload. All attempts to complete it are one operation.
+    /// Writes an object as a multipart upload. Each attempt to complete it is a separate write. All of them start with
+    /// the first, because a retry can return the result of an earlier attempt.
     pub(super) async fn upload(&self, mut node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let Some((upload, parts, etag)) = self.session.upload_parts(node, path).await else {
             return Outcome::Failed;
         };
         let (world, start) = (&self.session.world, self.log.now());
+        let source = Source::Upload(etag, Attributes::default());
         let mut result = Err(Outcome::Failed);
         for number in 0..if condition.is_always() { COMPLETE_ATTEMPTS } else { 1 } {
             let (upload, precondition) = (upload.clone(), write_condition(&condition));
@@ -191,8 +193,11 @@ impl Requester {
                 completed.await.map(|written| written.info)
             });
             let attempt_result = attempt_result.await.map(written_outcome);
-            if number == 0 || attempt_result.is_ok() {
+            if number == 0 {
                 result = attempt_result;
+            } else if matches!(attempt_result, Ok(_) | Err(Outcome::Unknown(_))) {
+                let earlier = std::mem::replace(&mut result, attempt_result);
+                self.record_write(path, start, source.clone(), condition.clone(), earlier);
             }
             if !matches!(result, Err(Outcome::Unknown(_))) {
                 break;
@@ -202,13 +207,7 @@ impl Requester {
         if result.is_ok() {
             world.counters.count("versions: a multipart upload was completed");
         }
-        self.record_write(
-            path,
-            start,
-            Source::Upload(etag, Attributes::default()),
-            condition,
-            result,
-        )
+        self.record_write(path, start, source, condition, result)
     }
 
     pub(super) async fn create_marker(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {

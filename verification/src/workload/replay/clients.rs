@@ -103,7 +103,7 @@ async fn send_block_request(mut session: Session, program: Program, op: OpIndex,
         Program::Delete => drop(session.delete(&key, Condition::Always).await),
         Program::Upload => {
             let parts = [vec![7; PART_MIN_BYTES].into(), body(op)];
-            drop(session.upload(&key, parts, Condition::Always).await);
+            drop(session.upload(&key, &parts, Condition::Always).await);
         }
         Program::DropBucket => _ = session.delete_bucket(PREFIX).await,
         // These operations have no client request in a replay.

@@ -36,7 +36,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use trellis_model::operations::value::OpIndex;
 use trellis_model::worlds::rows::{Collection, ReplayPlan};
-use trellis_spec::register::WriteMode;
 
 use super::experiment::ExperimentError;
 use super::operator::{Operator, TRANSITION_TIMEOUT};
@@ -93,10 +92,6 @@ impl ScenarioRunner {
 
 /// The node configuration. As far as possible, no timer fires except for the background work that the scenario needs.
 fn settings(plan: &ReplayPlan) -> String {
-    let mode = match plan.mode {
-        WriteMode::Available => "available",
-        WriteMode::Strict => "strict",
-    };
     let purging = match plan.collection {
         Collection::Off => "",
         Collection::On | Collection::OthersToo => "clock_skew_max_ms = 100\ntombstone_age_s = 1\n",
@@ -110,7 +105,7 @@ fn settings(plan: &ReplayPlan) -> String {
         ),
     };
     format!(
-        "[limits]\nunconditional_writes = \"{mode}\"\nrequest_deadline_ms = 60000\n\
+        "[limits]\nrequest_deadline_ms = 60000\n\
          straggler_timeout_ms = {STRAGGLER_TIMEOUT_MS}\nblock_bytes = {}\n\
          linger_ms = 60000\ncontention_backoff_max_ms = 1\nmetadata_cache_ttl_ms = 600000\n{purging}{collecting}\
          [links.timing]\npeer_timeout_ms = 600000\n",

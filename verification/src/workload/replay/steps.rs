@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::OpIndex;
 use trellis_model::worlds::blocks;
 use trellis_model::worlds::rows::{Action, ReplayAction, ReplyDelivery};
@@ -45,7 +46,7 @@ impl Replay<'_> {
                 heard: delivery,
                 ..
             } => {
-                self.start(*op);
+                self.start_and_reserve(*op).await;
                 let inbound = match delivery {
                     ReplyDelivery::AtOnce => Flow::Open,
                     ReplyDelivery::NotYet => Flow::Stalled,
@@ -91,6 +92,27 @@ impl Replay<'_> {
             blocks::BlockAction::Notice => return Ok(StepResult::Unsupported),
         }
         Ok(StepResult::Performed)
+    }
+
+    /// Starts an operation unless it has started. The writes of a scenario reserve nothing, so the reservations of an
+    /// unconditional write pass here, first the requests and then the replies. Its value is then held on every link.
+    async fn start_and_reserve(&mut self, op: OpIndex) {
+        let index = usize::from(op.0);
+        let is_new = self.sessions.get(index).is_some_and(Option::is_some);
+        self.start(op);
+        if !is_new || self.plan.block.is_some() || !matches!(self.plan.ops[index].kind, Kind::Write | Kind::Delete) {
+            return;
+        }
+        let set_links = |outbound, inbound| {
+            for node in 0..usize::from(self.plan.replicas) {
+                self.set_link(self.coordinator_of(index), node, outbound, inbound);
+            }
+        };
+        for (outbound, inbound) in [(Flow::Open, Flow::Stalled), (Flow::Stalled, Flow::Open)] {
+            set_links(outbound, inbound);
+            tokio::time::sleep(OPEN_TIME).await;
+        }
+        set_links(Flow::Stalled, Flow::Stalled);
     }
 
     async fn open_link(&self, op: OpIndex, node: u8, outbound: Flow, inbound: Flow) {
