@@ -24,6 +24,10 @@ pub(super) fn claim() -> Claim {
         source: "own; a gate that is checked in the transaction that accepts a write",
         sizes: vec![
             Size::small("W|DROP", "available", 46_514, available).took(1),
+            Size::small("W|DROP", "once A", 1, |world| {
+                available(world);
+                world.write_once("A");
+            }),
             Size::small("INM|DROP", "clocks in order", 91_622, ordered).took(1),
             Size::small(
                 "W|DROP;CDEL",

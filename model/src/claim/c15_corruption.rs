@@ -8,7 +8,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::layout::c6_transition::{ABC_THEN_ADE, ABC_THEN_BCD};
+use super::layout::c6_transition::{ABC_THEN_ADE, ABC_THEN_BCD, once};
 use super::{Claim, Mutant, Size};
 use crate::operations::coordinator::{CallReply, PullReply};
 use crate::worlds::rows::{Disk, DiskLoss, Slot, State, World};
@@ -57,6 +57,13 @@ pub(super) fn claim() -> Claim {
                 20_963,
                 |world| pulled(world, abc_then_ade),
             ),
+            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, 1, |world| {
+                once(world, corrupt_and_replaced)
+            }),
+            Size::walk("W;R|W;R", "once AB-, one corrupt row, A of 0.5.0", 1_500, 1, |world| {
+                once(world, corrupt_and_replaced);
+                world.old_replicas = vec![0];
+            }),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],

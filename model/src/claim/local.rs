@@ -22,8 +22,8 @@ const MISSED_PUT: &str = "0>X1 0>X2";
 const MISSED_PUT_AT_X2: &str = "0>X0 0>X1";
 /// X1 misses an acknowledged PUT, and a DELETE reaches only X0.
 const FAILED_DELETE: &str = "0>X0 0>X2 1>X0 1!";
-/// X2 misses an acknowledged DELETE.
-const MISSED_DELETE: &str = "0>X0 0>X1";
+/// A PUT has reserved its stamp, and X2 then misses an acknowledged DELETE.
+const MISSED_DELETE: &str = "1r 0>X0 0>X1";
 /// The number of anti-entropy comparisons in a walk.
 const WALK_COMPARISONS: u8 = 8;
 

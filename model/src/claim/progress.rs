@@ -15,12 +15,20 @@ pub(super) fn claim() -> Claim {
         name: "progress",
         sentence: "While a majority responds and lost messages are resent, every client has a response in every terminal \
              state, and from every state all operations finish if they run one after another with stamps above all \
-             others.",
+             others. A client's write whose offer only a failed replica has left unanswered ends at its deadline.",
         source: "own; obstruction freedom as in Paxos (Lamport 2001), with back-off for the rest",
         sizes: vec![
             Size::small("W|INM", "available", 27_657, with_liveness).took(1),
             Size::small("INM|INM", "one dead replica, clocks in order", 13_826, one_failed).took(0),
             Size::small("W|RR", "one dead replica", 256, one_failed).took(0),
+            Size::small("W|W", "once AB", 1, |world| {
+                with_liveness(world);
+                world.write_once("AB");
+            }),
+            Size::small("W|W|R", "once B-, one dead replica", 1, |world| {
+                one_failed(world);
+                world.write_once("B-");
+            }),
             Size::long_breadth_first("INM|INM|INM", "one dead replica, clocks in order", one_failed),
             Size::long_breadth_first("W|INM|R", "one dead replica, clocks in order", one_failed),
         ],

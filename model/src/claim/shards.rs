@@ -8,7 +8,7 @@
 use trellis_spec::flaw::Flaw;
 
 use self::With::{
-    Crashes, Delays, DestinationLayout, Everything, Faults, Legacy, Opening, Purges, Repairs, Skew, SourceLayout,
+    Crashes, Delays, DestinationLayout, Everything, Faults, Legacy, Near, Opening, Purges, Repairs, Skew, SourceLayout,
     TwoMovers, Versioned,
 };
 use super::{Claim, Mutant, Size, WorldConfig};
@@ -38,8 +38,9 @@ pub(super) enum With {
     Skew,
     Delays,
     Crashes,
+    Near,
     TwoMovers,
-    /// `Skew`, `Delays`, `Crashes` and `TwoMovers`.
+    /// `Skew`, `Delays`, `Crashes`, `Near` and `TwoMovers`.
     Faults,
     Purges,
     Repairs,
@@ -60,6 +61,7 @@ pub(super) fn s1() -> Claim {
         exhaustive(world("W", Merge, [1, 1], &[Crashes]), 1, 1_812),
         exhaustive(world("W", Split, [3, 1], &[]), 1, 54_099),
         exhaustive(world("W:IM", Split, [1, 3], &[]), 1, 23_821),
+        exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 1),
         exhaustive(world("W", Split, [1, 1], &[DestinationLayout]), 1, 58_268),
         large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 171_221)),
     ];
@@ -370,6 +372,7 @@ pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], op
         skews_clocks: has_fault(Skew),
         delays: has_fault(Delays),
         crashes: has_fault(Crashes),
+        has_near_replicas: has_fault(Near),
         duplicates: has_fault(TwoMovers),
         purges: has(Purges),
         local: None,

@@ -25,6 +25,9 @@ const ORDERED: Setup = Setup {
     has_gates: false,
     cuts_scans: false,
     has_fast_clock: false,
+    has_near_replicas: false,
+    has_silent_replica: false,
+    has_old_replica: false,
     legacy_replicas: 0,
     only: None,
 };
@@ -32,9 +35,22 @@ const SKEWED: Setup = Setup {
     skews_clocks: true,
     ..ORDERED
 };
+const NEAR: Setup = Setup {
+    has_near_replicas: true,
+    ..SKEWED
+};
+/// A PUT whose near replica is late reserves at a majority instead.
 const TIMEOUTS: Setup = Setup {
     times_out: true,
-    ..SKEWED
+    ..NEAR
+};
+const SILENT: Setup = Setup {
+    has_silent_replica: true,
+    ..TIMEOUTS
+};
+const UPGRADING: Setup = Setup {
+    has_old_replica: true,
+    ..TIMEOUTS
 };
 const PURGES: Setup = Setup {
     purges: true,
@@ -71,7 +87,7 @@ pub(super) fn v1() -> Claim {
     Claim {
         name: "V1",
         sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of locks and \
-                   metadata are linearizable. An unacknowledged attempt of a PUT may add a version at any later time. \
+                   metadata are linearizable. A PUT with an unknown outcome may add its version at any later time. \
                    So may a conditional PUT of the null version with an unknown outcome, whatever its condition, once an \
                    unconditional PUT has overtaken it.",
         source: "own; linearizability (Herlihy and Wing 1990)",
@@ -92,7 +108,6 @@ pub(super) fn v1() -> Claim {
             walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
             walks("INM+;D0|INM+;R|L", PURGES, 51_662),
             walks("W;W:D1;R*|IM0*|R*", PURGES, 42_578),
-            violation_search(Guarantee::AtomicListing, "W|W;L", SKEWED, 6).expects(Exception::ExtraVersion),
             violation_search(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018)
                 .expects(Exception::OvertakenNullPut),
             large(exhaustive("W:D0|R", ORDERED, 5, 114_593)),
@@ -153,18 +168,17 @@ pub(super) fn v2() -> Claim {
         source: "own",
         sizes: vec![
             exhaustive("W|R", CRASHES, 6, 295),
-            walks("W|W|L;T0;L", TIMEOUTS, 14_576),
+            walks("W|W|L;L", TIMEOUTS, 14_576),
             walks("INM|W|R;L", PURGES, 24_144),
             walks("W;IM0|D0;L|FC;F1|R", SYNCS, 72_632),
             violation_search(Guarantee::Durable, "N|V", GATES, 1).expects(Exception::LateUnversionedPut),
-            long_walks("W;M|W;T2|L;D0;L", PURGES, 1_627_754),
+            long_walks("W;M|W|L;D0;L", PURGES, 1_627_754),
             long_walks("INM|INM|FC;F0|W;L", SYNCS, 1_764_099),
             long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS), 2_919_674),
         ],
         mutants: vec![
             mutant(Flaw::VersionRowCommittedLater, "W;R", CRASHES, 0),
             mutant(Flaw::PendingVersionReturned, "INM|R", ORDERED, 26),
-            mutant(Flaw::StoredAttemptRetracted, "W|W|L;T0", TIMEOUTS, 9),
             mutant(Flaw::ProposedNullReplacesRow, "N:CM0|R", ORDERED, 2),
             blocks_sync,
         ],
@@ -172,18 +186,33 @@ pub(super) fn v2() -> Claim {
 }
 
 pub(super) fn v3() -> Claim {
+    let mutant = |flaw, script, setup, seed| mutant(Guarantee::Ordered, flaw, script, setup, seed);
     Claim {
         name: "V3",
-        sentence: "If one PUT is acknowledged before another starts, the second version is newer, regardless of clocks.",
+        sentence: "An unconditional PUT stores at most one version. If one PUT is acknowledged before another starts, \
+                   the second version is newer, regardless of clocks, and even if the second PUT fails.",
         source: "own",
         sizes: vec![
             exhaustive("W;W;R", SKEWED, 2, 819),
-            exhaustive("N|W", SKEWED, 2, 26_200),
+            exhaustive("W|M", NEAR, 2, 1),
+            exhaustive("N|W", NEAR, 2, 26_200),
             walks("W;D0;R;W|INM;W", PURGES, 47_399),
+            walks("W;L|M;L|W;R", SILENT, 1),
+            walks("W;L|N;DN|W;R", UPGRADING, 1),
+            walks("W;L|W;L|INM;W", VIEWS, 1),
+            walks("W;L|W;D2;R|M", SYNCS, 1),
             large(exhaustive("W|W", TIMEOUTS, 2, 168_584)),
             long_walks("W;W|IM1|D1;W|L;N", PURGES, 1_397_270),
         ],
-        mutants: vec![mutant(Guarantee::Ordered, Flaw::RetryKeepsVersionId, "W|W", SKEWED, 0)],
+        mutants: vec![
+            mutant(Flaw::RetryKeepsVersionId, "W|W", SKEWED, 0),
+            mutant(Flaw::OffersUnreserved, "W|W", NEAR, 0),
+            mutant(Flaw::ExposedWriteRetries, "W|W", NEAR, 0),
+            mutant(Flaw::SilentRecipientIgnored, "W|W", TIMEOUTS, 0),
+            mutant(Flaw::ResentRejectionCounts, "W|W", NEAR, 0),
+            mutant(Flaw::ExposureLostWithView, "W|W", VIEWS, 0),
+            mutant(Flaw::ProbeAlwaysAgrees, "W|W", UPGRADING, 0),
+        ],
     }
 }
 

@@ -171,6 +171,11 @@ pub trait Coordinator: DynValue + Debug + Send + Sync {
     fn stamped(&mut self, stamp: Stamp) -> Move;
     /// Handles a reply to the request of `round`.
     fn on_call_reply(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move;
+    /// Handles a replica that will not agree to the request of `round`. `is_conclusive` is whether it has certainly not
+    /// applied the request.
+    fn on_failure(&mut self, _round: u32, _from: NodeId, _is_conclusive: bool) -> Move {
+        Move::Wait
+    }
     /// Handles the straggler timeout: continues without the missing replies, if possible.
     fn on_straggler_timeout(&mut self) -> Move;
     /// Handles a newer view. Replies from the older view no longer count.
@@ -347,6 +352,14 @@ where
             }
             CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) | CallReply::Unstored(_) => Move::Wait,
         }
+    }
+
+    fn on_failure(&mut self, round: u32, from: NodeId, is_conclusive: bool) -> Move {
+        let step = match is_conclusive {
+            true => self.attempt.on_declined(round, from),
+            false => self.attempt.on_inconclusive(round, from),
+        };
+        self.next_move(step)
     }
 
     fn on_view(&mut self, change: &ViewChange) -> Move {

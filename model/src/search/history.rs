@@ -1,14 +1,16 @@
 //! An exact checker of histories against the register's specification:
 //!
-//! *An unconditional write is one or more writes of its value between its call and its response, or at any time after
-//! its call if its outcome is unknown. There is at most one write per attempt, and no attempt starts after the
-//! response. In strict mode, there is only one write. All other operations are linearizable per key.*
+//! *All operations of clients are linearizable per key. A write whose outcome is unknown takes effect at most once, at
+//! any time after its call.*
+//!
+//! Only the write of an internal row in [available](WriteMode::Available) mode has a weaker specification: it is one or
+//! more writes of its value, at most one per attempt, and no attempt starts after the response.
 //!
 //! Real time matters only in determining which operations returned before others started. A history is valid if its
 //! operations have a total order in which each sees the state that its predecessors left, and in which all effects of
 //! an operation precede every operation that started after it returned. The checker tries every order.
 //!
-//! *Strict mode* is [`WriteMode::Strict`]. `docs/design/register.md` describes the register.
+//! `docs/design/register.md` describes the register.
 
 use trellis_spec::register::WriteMode;
 
@@ -35,7 +37,7 @@ pub struct Entry {
     pub attempts: u8,
 }
 
-/// Returns whether a history satisfies the specification.
+/// Returns whether a history satisfies the specification. `mode` is [`WriteMode::Strict`] for the writes of clients.
 pub fn is_valid(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
     (0..keys).all(|key| {
         let events: Vec<Event> = entries

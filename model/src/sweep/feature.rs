@@ -71,7 +71,7 @@ named! {
         Crashes = "crashes",
         Skew = "skew",
         FastClock = "fast clock",
-        StrictWrites = "strict writes",
+        InternalWrites = "writes of an internal row",
         ShortScans = "short scans",
         TwoNodes = "two nodes",
     }
@@ -114,7 +114,7 @@ impl Setting {
             Setting::Corruption => &[Feature::Corruption],
             Setting::Crashes => &[Feature::Crashes],
             Setting::Skew | Setting::FastClock => &[Feature::WrongClocks],
-            Setting::StrictWrites | Setting::Digests | Setting::ShortScans | Setting::TwoNodes => &[],
+            Setting::InternalWrites | Setting::Digests | Setting::ShortScans | Setting::TwoNodes => &[],
         })
     }
 }

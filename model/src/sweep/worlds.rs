@@ -1,7 +1,6 @@
 //! The worlds that a [sweep](super) searches: the operations and options of each, and how a case becomes a world.
 
 use trellis_spec::flaw::Flaw;
-use trellis_spec::register::WriteMode;
 
 use super::feature::Feature::{
     self, Annotations, BlockCollection, BucketDeletion, Conditions, Corruption, ForcedLayouts, Items, Lifecycle,
@@ -115,7 +114,7 @@ pub(super) static WORLDS: &[SweptWorld] = &[
             Setting::Corruption,
             Setting::Crashes,
             Setting::Skew,
-            Setting::StrictWrites,
+            Setting::InternalWrites,
         ],
         strategy: Strategy::Walks,
         is_kind_of: |size| matches!(size.particulars, WorldConfig::Rows(_)),
@@ -359,6 +358,9 @@ fn row_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Su
     const ABC: &[u8] = &[0, 1, 2];
     let mut world = World::new(Script::parse(script).expect("enumerated scripts are well formed"), 3);
     world.clocks = Clocks::InOrder;
+    if !settings.has(Setting::InternalWrites) {
+        world.write_once("AB-");
+    }
     for option in settings.enabled() {
         match option {
             Setting::LayoutChange => world.set_layouts(&[ABC, &[1, 2, 3]]),
@@ -371,10 +373,9 @@ fn row_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Su
             Setting::Corruption => world.disk_loss = DiskLoss::CorruptRow,
             Setting::Crashes => world.disks = Disks::Grouped { crashes: 1 },
             Setting::Skew => world.clocks = Clocks::AnyOrder,
-            Setting::StrictWrites => world.mode = WriteMode::Strict,
             Setting::Split | Setting::Merge | Setting::Moves | Setting::LocalReads | Setting::TwoLayouts => {}
             Setting::SecondForce | Setting::BlockCollection | Setting::FastClock => {}
-            Setting::ShortScans | Setting::TwoNodes => {}
+            Setting::InternalWrites | Setting::ShortScans | Setting::TwoNodes => {}
         }
     }
     // The invariants assume that no replica loses a row, and a sync skips the rows of a deleted bucket.
@@ -401,6 +402,9 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
         cuts_scans: settings.has(Setting::ShortScans),
         has_gates: is_legacy,
         has_fast_clock: settings.has(Setting::FastClock),
+        has_near_replicas: true,
+        has_silent_replica: false,
+        has_old_replica: false,
         legacy_replicas: if is_legacy { 3 } else { 0 },
         only: None,
     };
@@ -426,6 +430,7 @@ fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, buc
         skews_clocks: settings.has(Setting::Skew),
         delays: true,
         crashes: has_faults,
+        has_near_replicas: true,
         duplicates: has_faults,
         purges,
         local: settings.has(Setting::LocalReads).then_some(LocalReads {

@@ -7,10 +7,6 @@
 /// A case in which a claim does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exception {
-    /// Each attempt of an unconditional write can take effect.
-    RepeatedPut,
-    /// A rejected attempt of a versioned PUT can remain as a version.
-    ExtraVersion,
     /// An unacknowledged unversioned PUT can replace an unlocked null version, whatever its condition.
     LateUnversionedPut,
     /// An unacknowledged unversioned PUT becomes the oldest version, so replacing the current null version exposes an
@@ -33,8 +29,6 @@ pub enum Exception {
 impl Exception {
     /// All exceptions.
     pub const ALL: &[Exception] = &[
-        Exception::RepeatedPut,
-        Exception::ExtraVersion,
         Exception::LateUnversionedPut,
         Exception::OlderVersionCurrent,
         Exception::OvertakenNullPut,
@@ -48,8 +42,6 @@ impl Exception {
     /// Its heading in `docs/concepts/consistency-and-durability.md`.
     pub const fn title(self) -> &'static str {
         match self {
-            Exception::RepeatedPut => "A racing unconditional PUT can take effect twice",
-            Exception::ExtraVersion => "A PUT can leave an extra version",
             Exception::LateUnversionedPut => "A failed PUT from before versioning can replace the null version",
             Exception::OlderVersionCurrent => "Suspending versioning can make an older version current",
             Exception::OvertakenNullPut => "A failed conditional PUT of the null version can ignore its condition",

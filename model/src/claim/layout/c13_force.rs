@@ -9,7 +9,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::c6_transition::configure_layouts;
+use super::c6_transition::{configure_layouts, once};
 use super::c13_recovery;
 use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::exception::Exception;
@@ -90,6 +90,15 @@ fn claim_about_rows() -> Claim {
                 with_liveness,
             )
             .took(3),
+            Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, 1, |world| {
+                once(world, minority_replaced)
+            }),
+            Size::walk("W;R|W;R", "once AB-, ABC, then ADE, B and C lost", 1_500, 1, |world| {
+                once(world, majority_replaced)
+            }),
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then A, B and C lost", 1_500, 1, |world| {
+                once(world, sole_survivor)
+            }),
             Size::breadth_first("W;R", "A, then B, then C, B lost", survivor_in_retired_layout)
                 .expects(Exception::ForceDuringTransition),
             Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),

@@ -9,6 +9,7 @@ use stateright::Property;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
+use crate::claim::register::c3_unconditional as c3;
 use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Kind;
@@ -75,6 +76,19 @@ pub(crate) fn claim() -> Claim {
                 available(world, abc_abd_abc)
             })
             .took(1),
+            Size::small("W|W", "once AA, A, then B", 1, |world| {
+                a_then_b(world);
+                c3::once(world, "AA");
+            }),
+            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, 1, |world| {
+                once(world, abc_then_bcd)
+            }),
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, 1, |world| {
+                once(world, abc_then_ade)
+            }),
+            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, 1, |world| {
+                once(world, abc_bcd_cde)
+            }),
             Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),
             Size::long_strides("W|R", "AB, then BC, in strides", 888_829, ab_then_bc).took(90),
             Size::large("W|INM", "A, then AB, syncs compare first", 7_773_635, own_only_source).took(69),
@@ -235,8 +249,13 @@ fn contended(world: &mut World) {
     world.retries = 2;
 }
 
-/// Applies `configure` in available mode, the nodes' default, in which an unconditional write retries if it meets a
-/// newer stamp.
+/// Applies `configure` with the [contended](c3::contended) writes of clients.
+pub(crate) fn once(world: &mut World, configure: fn(&mut World)) {
+    configure(world);
+    c3::contended(world);
+}
+
+/// Applies `configure` in available mode, in which the write of an internal row retries if it meets a newer stamp.
 pub(crate) fn available(world: &mut World, configure: fn(&mut World)) {
     configure(world);
     world.mode = WriteMode::Available;

@@ -1,6 +1,8 @@
 //! C3: unconditional writes and reads satisfy the [specification](crate::search::history).
 //!
-//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s.
+//! [`crate::operations::script`] explains the scripts. In titles, "once" marks the writes of clients, followed by the
+//! [near replica](World::write_once) of each client. "Strict" and "available" are the two [`WriteMode`]s of internal
+//! rows.
 
 use stateright::Property;
 
@@ -9,28 +11,65 @@ use trellis_spec::register::WriteMode;
 
 use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
-use crate::worlds::exception::Exception;
-use crate::worlds::rows::{Clocks, Deadlines, Resend, Stamps, World};
+use crate::operations::script::Kind;
+use crate::worlds::rows::{Clocks, Deadlines, Disks, Resend, Stamps, World};
 
 pub(crate) fn claim() -> Claim {
     Claim {
         name: "C3",
-        sentence: "Unconditional writes, deletes and reads satisfy the specification. In strict mode they are linearizable; \
-             in available mode a write may take effect once per attempt, always before its response.",
-        source: "Attiya, Bar-Noy, Dolev 1995; the two modes were found by checking",
+        sentence: "Unconditional writes, deletes and reads of clients are linearizable, so a write takes effect at most \
+             once. The write of an internal row in available mode may take effect once per attempt, always before its \
+             response.",
+        source: "Attiya, Bar-Noy, Dolev 1995; the reservation is our own",
         sizes: vec![
+            Size::small("W|W", "once AB", 1, |world| once(world, "AB")),
+            Size::small("W|R;W;R", "once AB, two replicas, resends", 1, two_replicas),
+            Size::small("W|R;W;R", "once AB, C dead, resends", 1, one_dead),
+            Size::small("W;R|W", "once AB", 1, |world| once(world, "AB")),
+            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 1, contended),
+            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 1, |world| {
+                contended(world);
+                world.silent = vec![2];
+            }),
+            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 1, |world| {
+                contended(world);
+                world.old_replicas = vec![0, 2];
+            }),
+            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 1, |world| {
+                contended(world);
+                world.disks = Disks::Grouped { crashes: 1 };
+            }),
+            Size {
+                replicas: 5,
+                ..Size::walk("W;R|W;R|R", "once AB-, five replicas", 2_000, 1, contended)
+            },
+            Size::large("W|R;W;R", "once AB, clocks in order", 1, |world| {
+                once(world, "AB");
+                world.clocks = Clocks::InOrder;
+            }),
             Size::small("W|W|R", "strict", 96_592, strict).took(1),
             Size::small("W|DEL|R", "strict", 96_073, strict).took(1),
             Size::small("W|RR", "available, answers repeated", 757, resent).took(0),
             Size::small("W;R|W", "available", 86_184, available).took(1),
             Size::small("W;W|R", "available", 29_901, available).took(0),
-            Size::breadth_first("W|R;W;R", "available", ordered_available).expects(Exception::RepeatedPut),
             Size::large("W|W|R", "available", 1_424_381, available),
             Size::large("W|W|RR", "strict", 4_276_552, strict),
             Size::long_breadth_first("W|W|RR", "available, clocks in order", ordered_available),
             Size::five_replicas("W|W|RR", "available", available),
         ],
         mutants: vec![
+            Mutant::named(
+                "exposed-write-takes-effect-twice",
+                Flaw::ExposedWriteRetries.guard(),
+                Flaw::ExposedWriteRetries,
+                Size::breadth_first("W|R;W;R", "once AB, two replicas, resends", two_replicas),
+            ),
+            Mutant::named(
+                "resent-write-takes-effect-twice",
+                Flaw::ResentRejectionCounts.guard(),
+                Flaw::ResentRejectionCounts,
+                Size::breadth_first("W|R;W;R", "once AB, two replicas, resends", two_replicas),
+            ),
             Mutant::rule(
                 Flaw::StrictWriteRetries,
                 Size::breadth_first("W|R;W;R", "strict, clocks in order", ordered),
@@ -43,6 +82,41 @@ pub(crate) fn claim() -> Claim {
             ),
         ],
     }
+}
+
+/// Makes the writes those of clients with these near replicas. Some write must succeed under its second stamp.
+pub(crate) fn once(world: &mut World, near: &str) {
+    world.write_once(near);
+    world.claims.push(Property::sometimes(
+        "a retried write succeeds",
+        |world: &World, state| {
+            let mut writes = world
+                .entries(state)
+                .into_iter()
+                .filter(|entry| matches!(entry.kind, Kind::Write | Kind::Delete));
+            writes.any(|write| write.attempts > 1 && write.outcome == Some(Outcome::Wrote))
+        },
+    ));
+}
+
+/// As [`once`] for two clients on replicas and one on a gateway, with skewed clocks, resends and three stamps each.
+pub(crate) fn contended(world: &mut World) {
+    once(world, "AB-");
+    world.clocks = Clocks::AnyOrder;
+    world.resend = Resend::Allowed;
+    world.retries = 2;
+}
+
+fn two_replicas(world: &mut World) {
+    world.set_layouts(&[&[0, 1]]);
+    once(world, "AB");
+    world.resend = Resend::Allowed;
+}
+
+fn one_dead(world: &mut World) {
+    once(world, "AB");
+    world.dead = vec![2];
+    world.resend = Resend::Allowed;
 }
 
 fn available(world: &mut World) {

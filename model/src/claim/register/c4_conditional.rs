@@ -1,13 +1,14 @@
 //! C4: conditional and unconditional writes on one row.
 //!
-//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s, and a
-//! *stamp* is a ballot.
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s of
+//! internal rows, "once" is as in [C3](super::c3_unconditional), and a *stamp* is a ballot.
 
 use stateright::Property;
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
+use super::c3_unconditional::{contended, once};
 use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{AntiEntropy, Clocks, Resend, Restamp, World};
@@ -28,6 +29,8 @@ pub(crate) fn claim() -> Claim {
                 close_or_far_stamps,
             )
             .took(1),
+            Size::small("W|INM", "once A-", 1, |world| once(world, "A-")),
+            Size::walk("W;R|DEL;INM|IM;R", "once AB-, resends", 2_000, 1, contended),
             Size::small("INM|R", "answers repeated", 734, resent).took(0),
             Size::walk("W|IM|R", "strict, clocks in order, walks", 3_000, 36_930, ordered).took(0),
             Size::walk(

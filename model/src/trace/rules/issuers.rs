@@ -16,17 +16,20 @@ pub(crate) struct Issuers(BTreeMap<Incarnation, NodeId>);
 impl Issuers {
     /// Checks the first stamp of a write.
     pub(crate) fn check(&mut self, node: NodeId, run: &AttemptRun) -> Result<(), Mismatch> {
-        // A strict write can have a stamp from another node: that of a gate is the ballot of its bucket's row.
-        let has_own_stamp = matches!(
-            run.kind,
-            AttemptKind::Write {
-                mode: WriteMode::Available,
-                ..
-            } | AttemptKind::Conditional { .. }
-        );
-        let (true, Some(Event::Stepped(Input::Start(stamp), _))) = (has_own_stamp, run.events.first()) else {
+        let Some(Event::Stepped(Input::Start(stamp), _)) = run.events.first() else {
             return Ok(());
         };
+        // A write under a given stamp can have it from another node: that of a gate is the ballot of its bucket's row,
+        // and that of a completion is recorded in its upload's row.
+        let has_own_stamp = match run.kind {
+            AttemptKind::Write { mode, .. } => mode == WriteMode::Available,
+            AttemptKind::Once { until, .. } => until != stamp.time,
+            AttemptKind::Conditional { .. } => true,
+            AttemptKind::Read { .. } | AttemptKind::Settle | AttemptKind::Inquiry { .. } => false,
+        };
+        if !has_own_stamp {
+            return Ok(());
+        }
         match *self.0.entry(stamp.by).or_insert(node) {
             owner if owner == node => Ok(()),
             owner => Err(Mismatch {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{Audience, OpId};
+use trellis_spec::register::OpId;
 use trellis_spec::row::{Body, Object, ObjectChange, VersionId};
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::version::pin::Clause;
@@ -49,7 +49,7 @@ pub(super) fn run(
                 let mut next = Step::Wait;
                 for (index, rows) in replicas.iter_mut().enumerate() {
                     let node = NodeId(index as u64);
-                    if Some(index) != unreachable && [Audience::All, Audience::One(node)].contains(&audience) {
+                    if Some(index) != unreachable && audience.includes(index, node) {
                         let response = rows.serve::<MutantRules>(Stamp::ZERO, 0, &request).response;
                         if next == Step::Wait {
                             next = operation.on(Input::Response(round, node, response));

@@ -4,11 +4,8 @@
 
 use stateright::Property;
 
-use trellis_spec::register::WriteMode;
-
 use super::{State, World};
 use crate::operations::coordinator::Outcome;
-use crate::search::history;
 use crate::worlds::exception::Exception;
 
 impl World {
@@ -18,10 +15,8 @@ impl World {
             return self;
         };
         let holds = match exception {
-            Exception::RepeatedPut => is_linearizable,
             Exception::ForceDuringTransition | Exception::RunningLostNodes => reads_surviving_write,
-            Exception::ExtraVersion
-            | Exception::LateUnversionedPut
+            Exception::LateUnversionedPut
             | Exception::OlderVersionCurrent
             | Exception::OvertakenNullPut
             | Exception::LostItemRow
@@ -34,10 +29,6 @@ impl World {
             ..self
         }
     }
-}
-
-fn is_linearizable(world: &World, state: &State) -> bool {
-    history::is_valid(&world.entries(state), world.script.keys(), WriteMode::Strict)
 }
 
 /// For the script `W;R`: the read returns the write if the write was acknowledged and a surviving replica holds it.

@@ -258,6 +258,9 @@ pub(super) fn show_request(key: Key, request: &Request<RowValue>) -> String {
         Request::Read(fetch) => format!("read {fetch:?}{row}"),
         Request::Write(new) => format!("write {}{row}", show_value(Some(new))),
         Request::WriteBack(new) => format!("write back {}{row}", show_value(Some(new))),
+        Request::Prepare { ballot, .. } if request.reserved_kind().is_some() => {
+            format!("reserve {}{row}", show_stamp(*ballot))
+        }
         Request::Prepare { ballot, .. } => format!("prepare {}{row}", show_stamp(*ballot)),
         Request::Accept(new) => format!("accept {}{row}", show_value(Some(new))),
     }

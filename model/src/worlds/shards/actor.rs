@@ -2,11 +2,13 @@
 //!
 //! [`shards`](crate::worlds::shards) defines *actor*, *map*, *header* and *joint*.
 
+use std::collections::BTreeSet;
+use std::mem::take;
 use std::sync::Arc;
 
 use trellis_spec::gate::Gate;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use trellis_spec::register::{Attempt, Step};
+use trellis_spec::register::{Attempt, Audience, Step};
 use trellis_spec::row::BucketId;
 use trellis_spec::shard::{Header, Route, ShardId, ShardMap, destination_member, joint_quorum};
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
@@ -21,7 +23,7 @@ use super::replica::{Call, Message, Reply, Row, Value, View};
 use super::state::State;
 use super::{Role, SHARDS, ShardWorld};
 use crate::worlds::rules::MutantRules;
-use crate::worlds::versions::Sender;
+use crate::worlds::versions::{Sender, is_inconclusive};
 
 /// A client or a background task, with the state of its communication.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -58,6 +60,8 @@ pub(super) struct Endpoint {
     /// The shards that the round addresses.
     pub(super) addressed: [bool; SHARDS],
     pub(super) pending: Vec<Message>,
+    /// The recipients of an offer whose response was lost.
+    pub(super) lost: BTreeSet<NodeId>,
     /// The combined gates in the replies to an operation whose result depends on them.
     pub(super) gate: Gate,
 }
@@ -124,6 +128,7 @@ impl Actor {
             round: 0,
             addressed: Default::default(),
             pending: Vec::new(),
+            lost: BTreeSet::new(),
             gate: Gate::Open,
         };
         Actor {
@@ -173,6 +178,7 @@ impl StepContext<'_> {
 
     pub(super) fn end_round(&mut self) {
         self.endpoint.addressed = Default::default();
+        self.endpoint.lost.clear();
         for message in self.endpoint.pending.drain(..) {
             if self.world.setup.delays
                 && message.writes()
@@ -180,6 +186,25 @@ impl StepContext<'_> {
             {
                 self.state.late.insert(position, message);
             }
+        }
+    }
+
+    /// Sends the request of an attempt. If it adds recipients to the round in progress, the earlier requests remain.
+    pub(super) fn send_round(&mut self, key: &[u8], round: u32, audience: Audience, call: Call) {
+        let continues = matches!(audience, Audience::Several(_)) && round == self.endpoint.round;
+        let earlier = continues.then(|| (take(&mut self.endpoint.pending), take(&mut self.endpoint.lost)));
+        self.endpoint.round = round;
+        self.send_by_key(key, call);
+        if audience != Audience::All {
+            let recipients = audience.recipients(&self.quorum(key));
+            self.endpoint
+                .pending
+                .retain(|message| recipients.contains(&message.member));
+        }
+        if let Some((pending, lost)) = earlier {
+            self.endpoint.pending.extend(pending);
+            self.endpoint.pending.sort();
+            self.endpoint.lost = lost;
         }
     }
 
@@ -238,7 +263,11 @@ impl StepContext<'_> {
 
     /// Passes an event to an attempt on a row, and returns the outcome if it finishes.
     pub(super) fn drive<A: Attempt<Value>>(&mut self, attempt: &mut A, row: Row, event: Event) -> Option<A::Outcome> {
+        let was_lost = matches!(event, Event::Reply(from, _) if self.endpoint.lost.contains(&from));
         let step = match event {
+            Event::Reply(from, Reply::Key(response, _)) if is_inconclusive(&response, was_lost) => {
+                attempt.on_inconclusive(self.endpoint.round, from)
+            }
             Event::Reply(from, Reply::Key(Response::Current { reply, .. } | Response::Version { reply, .. }, _)) => {
                 attempt.on_reply(self.endpoint.round, from, reply)
             }
@@ -264,9 +293,9 @@ impl StepContext<'_> {
                     None => Step::Done(attempt.on_deadline()),
                 },
                 Step::Ask(round_request) => {
-                    self.endpoint.round = round_request.round;
                     let request = Request::Row(row.id, round_request.request);
-                    self.send_by_key(row.key_name(), Call::Key(row.key, Sender::Unversioned, request));
+                    let call = Call::Key(row.key, Sender::Unversioned, request);
+                    self.send_round(row.key_name(), round_request.round, round_request.audience, call);
                     Step::Wait
                 }
             };

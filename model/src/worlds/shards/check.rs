@@ -59,7 +59,7 @@ impl ShardWorld {
         // During and after a deletion, closed gates prevent a read from returning a value that only a minority holds,
         // so only the history is checked.
         if state.bucket != BucketState::Active {
-            let holds = history::is_valid(&entries, script.keys(), WriteMode::Available);
+            let holds = history::is_valid(&entries, script.keys(), WriteMode::Strict);
             return (!holds).then_some("no object is acknowledged in a deleted bucket");
         }
         for key in 0..script.keys() {
@@ -76,11 +76,10 @@ impl ShardWorld {
                 }
                 let read = Record {
                     after: definite_operations(records),
-                    attempts: 1,
                     outcome: Some(Outcome::Found(object)),
                 };
                 entries.push(entry(records.len(), Kind::Read, Key(key), read));
-                if !history::is_valid(&entries, script.keys(), WriteMode::Available) {
+                if !history::is_valid(&entries, script.keys(), WriteMode::Strict) {
                     return Some("the history and any next read are linearizable");
                 }
                 entries.pop();
@@ -166,6 +165,6 @@ pub(super) fn entry(op: usize, kind: Kind, key: Key, record: Record) -> Entry {
         author: OpIndex(op as u8),
         outcome: record.outcome,
         after: record.after,
-        attempts: record.attempts,
+        attempts: 1,
     }
 }

@@ -8,9 +8,10 @@ use trellis_spec::block::{Finding, Inquiry};
 use trellis_spec::gate::Gate;
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::local::Token;
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{
-    Accepted, Attempt, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome,
-    Write, WriteMode, WriteOutcome,
+    Accepted, Attempt, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, Once, OnceOutcome, OpId,
+    Read, ReadOutcome, Route,
 };
 use trellis_spec::row::{Address, BucketState, VersionId};
 use trellis_spec::stamp::Stamp;
@@ -27,7 +28,7 @@ use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Condition, OpIndex};
 use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::script::Object;
-use crate::worlds::versions::{self, Sender, Task, VersionWorld};
+use crate::worlds::versions::{self, Sender, Task, VersionWorld, is_inconclusive};
 
 /// The deadline of the block references, in microseconds. Every clock is earlier.
 const DEADLINE: u64 = 10_000;
@@ -54,14 +55,13 @@ pub(super) enum History {
 pub(super) struct Record {
     /// The operations that had a definite result when this one started, as a bit set.
     pub(super) after: u16,
-    pub(super) attempts: u8,
     pub(super) outcome: Option<Outcome>,
 }
 
 /// The state machine of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
-    Write(Row, Write<Value, MutantRules>),
+    Write(Row, Once<Value, MutantRules>),
     Swap(Row, Conditional<Value, ConditionalChange, MutantRules>),
     Read(Row, Read<Value, MutantRules>),
     Inquire(Row, Inquiry<Value, MutantRules>),
@@ -130,6 +130,25 @@ impl History {
 }
 
 impl ShardWorld {
+    /// Whether an actor is a client that reserves the stamps of its write.
+    pub(super) fn reserves(&self, actor: usize) -> bool {
+        self.roles[actor] == Role::Client
+            && match &self.clients {
+                Clients::Rows(script) => matches!(script.ops()[actor].kind, Kind::Write | Kind::Delete),
+                Clients::Versions(versions) => versions.reserves(actor),
+            }
+    }
+
+    /// The route of a write. With near replicas, two of every three operations have one, unless an opening needs their
+    /// value to be offered to all replicas.
+    fn route(&self, op: usize) -> Route {
+        let has_near = self.setup.has_near_replicas && self.setup.opening.is_empty() && op % 3 < 2;
+        Route {
+            near: has_near.then_some(NodeId(op as u64 % 3 + 1)),
+            silent: Vec::new(),
+        }
+    }
+
     /// The oldest map with which an operation can start; `None` if its client is not ready.
     pub(super) fn oldest_map(&self, state: &State, op: usize) -> Option<usize> {
         let newest = state.maps.len() - 1;
@@ -169,7 +188,6 @@ impl Operation {
         if let History::Rows(records) = Arc::make_mut(&mut context.state.history) {
             records[op] = Some(Record {
                 after: definite_operations(records),
-                attempts: 1,
                 outcome: None,
             });
         }
@@ -178,8 +196,7 @@ impl Operation {
             context.quorum(row.key_name()),
             Content::Value(Version::legacy(Object(op as u8))),
         );
-        let write =
-            |sets, content, until| Operation::Write(row, Write::new(WriteMode::Available, sets, id, content, until));
+        let write = |sets, content, until| Operation::Write(row, Once::new(sets, world.route(op), id, content, until));
         let swap = |sets, change, until| Operation::Swap(row, Conditional::new(sets, id, change, until));
         match script.ops()[op].kind {
             Kind::Write => write(sets, object, DEADLINE),
@@ -200,8 +217,11 @@ impl Operation {
         {
             (context.state.gate, context.state.gate_map) = (gate, context.endpoint.map);
         }
-        let task = versions.invoke(versioned_history(context), op, sets);
-        Operation::Versioned(task.expect("the operation is ready"))
+        let mut task = (versions.invoke(versioned_history(context), op, sets)).expect("the operation is ready");
+        if versions.reserves(op) {
+            task.on(Input::Route(context.world.route(op)));
+        }
+        Operation::Versioned(task)
     }
 
     /// Combines the gates in the replies to an operation that reads, as the node's driver does.
@@ -231,11 +251,12 @@ impl Operation {
             Operation::Versioned(task) => return drive_versioned(task, context, event),
             _ if matches!(event, Event::Crash) => Some(Outcome::Unknown),
             Operation::Write(row, write) => drive(write, *row, true, context, event).map(|outcome| match outcome {
-                WriteOutcome::Written(stamp) => {
+                OnceOutcome::Written(stamp) => {
                     token = Some((*row, Token::Ballot(stamp)));
                     Outcome::Wrote
                 }
-                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
+                OnceOutcome::Gated | OnceOutcome::NoQuorum => Outcome::Nothing,
+                OnceOutcome::Unknown => Outcome::Unknown,
             }),
             Operation::Swap(row, swap) => drive(swap, *row, true, context, event).map(|outcome| {
                 match outcome.behind_gate::<MutantRules>(gate, true) {
@@ -272,23 +293,11 @@ impl Operation {
         if has_finished && outcome != Some(Outcome::Unknown) {
             context.complete(token);
         }
-        // Only an unconditional write can take effect once per stamp.
-        let attempts = if matches!(self, Operation::Write(..)) {
-            context.endpoint.stamps
-        } else {
-            1
-        };
-        if let History::Rows(records) = &*context.state.history
-            && let Some(Some(record)) = records.get(context.actor)
-            && (has_finished || record.attempts != attempts)
+        if has_finished
+            && let History::Rows(records) = Arc::make_mut(&mut context.state.history)
+            && let Some(Some(record)) = records.get_mut(context.actor)
         {
-            let (after, mut records) = (record.after, records.clone());
-            records[context.actor] = Some(Record {
-                after,
-                attempts,
-                outcome,
-            });
-            context.state.history = Arc::new(History::Rows(records));
+            record.outcome = outcome;
         }
         has_finished
     }
@@ -322,7 +331,10 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
         Event::Start => Input::Start(context.endpoint.issuer.issue(0, Stamp::ZERO)),
         Event::Reply(from, Reply::Key(response, gate)) => {
             task.on_gate(gate);
-            Input::Response(context.endpoint.round, from, response)
+            match is_inconclusive(&response, context.endpoint.lost.contains(&from)) {
+                true => Input::Inconclusive(context.endpoint.round, from),
+                false => Input::Response(context.endpoint.round, from, response),
+            }
         }
         Event::NewMap | Event::NewView => Input::View(versions.quorum(op, context.quorum(KEYS[0]))),
         Event::Timeout => Input::Timeout,
@@ -331,17 +343,20 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
     };
     loop {
         let (mut step, incarnation) = (task.on(input), context.endpoint.issuer.incarnation());
-        if matches!(step, Step::Send { round, .. } if round > context.world.setup.rounds) {
+        if matches!(step, Step::Send { round, .. } if round > versions.last_round(op, context.world.setup.rounds)) {
             step = task.on(Input::Deadline);
         }
         if step != Step::Wait {
-            versions.record(versioned_history(context), op, incarnation, task, &step);
+            versions.record(versioned_history(context), op, incarnation, &step);
         }
         input = match step {
             Step::NeedStamp { above, .. } => Input::Stamp(context.endpoint.issuer.issue(0, above)),
-            Step::Send { round, request, .. } => {
-                context.endpoint.round = round;
-                context.send_by_key(KEYS[0], Call::Key(0, versions.sender(op), request));
+            Step::Send {
+                round,
+                audience,
+                request,
+            } => {
+                context.send_round(KEYS[0], round, audience, Call::Key(0, versions.sender(op), request));
                 return false;
             }
             Step::Wait => return false,

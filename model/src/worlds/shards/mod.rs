@@ -42,7 +42,7 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 
 use self::client::Clients;
 pub use self::local::{Guarantee, LocalReads};
-use self::replica::View;
+use self::replica::{Message, View};
 pub use self::setup::{Bucket, Moves, Setup};
 pub use self::state::State;
 use super::rows::layout_knowledge;
@@ -293,12 +293,13 @@ impl ShardWorld {
             state.replicas[other] == state.replicas[replica]
                 && !state.late.iter().any(|late| is_either(late.to))
                 && endpoints.all(|endpoint| {
-                    !endpoint.addressed[shard]
-                        || endpoint.pending.iter().filter(|message| is_either(message.to)).count() == 2
+                    let is_same =
+                        |message: &&Message| is_either(message.to) && !endpoint.lost.contains(&message.member);
+                    !endpoint.addressed[shard] || endpoint.pending.iter().filter(is_same).count() == 2
                 })
         };
         let repairs = self.roles.contains(&Role::Repairer) || self.roles.contains(&Role::Comparer);
-        !repairs && (self.partitions[shard].first..replica).any(is_twin)
+        !repairs && !self.setup.has_near_replicas && (self.partitions[shard].first..replica).any(is_twin)
     }
 }
 

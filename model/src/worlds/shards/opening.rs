@@ -15,7 +15,7 @@ use trellis_spec::version::KeyRows;
 
 use super::actor::{Actor, Job, shard_id};
 use super::repair::Repair;
-use super::replica::{Replica, View};
+use super::replica::{Message, Replica, View};
 use super::state::State;
 use super::{Action, Bucket, Fate, Role, ShardWorld};
 use crate::search::check::Rng;
@@ -129,6 +129,7 @@ impl ShardWorld {
                 b"move" => world.apply(&mut state, Action::StartMove),
                 b"full" => {}
                 [shard @ (b'X' | b'Y')] => world.apply(&mut state, Action::AdvanceLayout(usize::from(shard - b'X'))),
+                [_, b'r'] => world.reserve(&mut state, number(0)),
                 [_] => world.next_step(&mut state, number(0), None),
                 [_, b'*'] => world.complete(&mut state, number(0)),
                 [_, b'?'] => world.run_until_settling(&mut state, number(0)),
@@ -180,9 +181,8 @@ impl ShardWorld {
         }
     }
 
-    /// Starts an actor under the current map if it is idle. Then delivers its request to this replica or to the first
-    /// one, or takes its local step.
-    fn next_step(&self, state: &mut State, actor: usize, to: Option<usize>) {
+    /// Starts an actor under the current map if it is idle, and delivers its reservations, if it has any.
+    fn reserve(&self, state: &mut State, actor: usize) {
         if state.actors[actor].job == Job::Idle {
             let (map, knows_layouts) = (state.maps.len() - 1, true);
             self.apply(
@@ -194,6 +194,20 @@ impl ShardWorld {
                 },
             );
         }
+        while state.actors[actor]
+            .endpoint
+            .pending
+            .first()
+            .is_some_and(Message::is_reservation)
+        {
+            let (message, fate) = (0, Fate::Received);
+            self.apply(state, Action::Deliver { actor, message, fate });
+        }
+    }
+
+    /// Delivers an actor's request to this replica or to the first one, or takes its local step.
+    fn next_step(&self, state: &mut State, actor: usize, to: Option<usize>) {
+        self.reserve(state, actor);
         let mut pending = state.actors[actor].endpoint.pending.iter();
         let (message, fate) = (
             pending.position(|message| to.is_none_or(|to| message.to == to)),

@@ -24,7 +24,7 @@ use super::slot::{Slot, Stored};
 use super::step::{Position, StepRequest};
 use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::script::Object;
-use crate::worlds::versions::{Sender, task_response};
+use crate::worlds::versions::{Sender, is_offer, is_reservation, task_response};
 
 /// The object keys.
 pub(super) const KEYS: [&[u8]; 2] = [b"a", b"b"];
@@ -130,6 +130,14 @@ impl Row {
 }
 
 impl Message {
+    pub(super) fn is_reservation(&self) -> bool {
+        matches!(&*self.call, Call::Key(.., request) if is_reservation(request))
+    }
+
+    pub(super) fn is_offer(&self) -> bool {
+        matches!(&*self.call, Call::Key(.., request) if is_offer(request))
+    }
+
     fn version(&self) -> u64 {
         self.header.as_ref().map_or(0, |header| header.fence.version)
     }
@@ -162,7 +170,9 @@ impl Message {
     /// Whether it can change a row or a gate.
     pub(super) fn writes(&self) -> bool {
         match &*self.call {
-            Call::Key(_, _, Request::Row(_, request)) => !matches!(request, register::Request::Read(_)),
+            Call::Key(_, _, Request::Row(_, request)) => {
+                !matches!(request, register::Request::Read(_)) && !self.is_reservation()
+            }
             Call::SetGate(_) | Call::Copy(..) | Call::Purge(..) => true,
             Call::Key(..) | Call::Scan(_) | Call::Watermark | Call::Pull(..) => false,
             Call::ReadFence | Call::PullAll(_) | Call::Report(_) | Call::Digest(_) => false,

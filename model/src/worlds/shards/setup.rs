@@ -30,6 +30,8 @@ pub struct Setup {
     pub delays: bool,
     /// Actors can time out or crash, and a replica can crash while it stores a header.
     pub crashes: bool,
+    /// Most clients reserve the stamps of their writes at one replica, rather than at a majority.
+    pub has_near_replicas: bool,
     /// There are two movers, and two repairs can run concurrently.
     pub duplicates: bool,
     /// Replicas purge tombstones. With `crashes`, other buckets also raise the watermarks.
@@ -40,7 +42,8 @@ pub struct Setup {
     /// actor 2, `2>X1` delivers its request to node 1 of the first shard, `2*` runs it until it stops, `2!` crashes it,
     /// and `2@Y1` makes it start a repair or a comparison of that replica. `2?` runs that repair until it settles a row.
     /// `X` or `Y` elects the second layout of that shard. With `full`, any replica in a transition can lack the space for a
-    /// vote that a sync requests in the joint stage, and `2-X1` delivers a request with that result.
+    /// vote that a sync requests in the joint stage, and `2-X1` delivers a request with that result. A write
+    /// reserves its stamp before its first step, and `2r` does only that.
     pub opening: &'static str,
 }
 
@@ -129,6 +132,7 @@ impl fmt::Display for Setup {
             (self.skews_clocks, "skew"),
             (self.delays, "delays"),
             (self.crashes, "crashes"),
+            (self.has_near_replicas, "near"),
             (self.duplicates, "two movers"),
             (self.purges, "purges"),
             (is_local(|local| local.comparisons > 0), "comparisons"),

@@ -362,6 +362,11 @@ impl ShardWorld {
                 Event::Reply(message.member, reply)
             };
             self.step(state, actor, |_| None, event);
+        } else if fate == Fate::ResponseLost && self.reserves(actor) && message.is_offer() {
+            Arc::make_mut(&mut state.actors[actor])
+                .endpoint
+                .lost
+                .insert(message.member);
         }
         message.writes()
     }

@@ -198,6 +198,9 @@ pub(crate) fn request(request: &Request<Object>) -> String {
     };
     match request {
         register::Request::Read(_) => format!("read {}", row(*id)),
+        register::Request::Prepare { ballot, .. } if request.reserved_kind().is_some() => {
+            format!("reserve {} at {}", row(*id), stamp(*ballot))
+        }
         register::Request::Prepare { ballot, .. } => format!("prepare {} at {}", row(*id), stamp(*ballot)),
         register::Request::Write(new) => format!("write {} = {}", row(*id), value(new)),
         register::Request::WriteBack(new) => format!("write back {} = {}", row(*id), value(new)),

@@ -8,8 +8,8 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
-    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Write,
-    WriteMode, WriteOutcome,
+    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, Once, OnceOutcome, OpId, Read,
+    ReadOutcome, Route, Write, WriteMode, WriteOutcome,
 };
 use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
@@ -38,7 +38,9 @@ pub(crate) enum Sender {
 /// An operation on the object's row, as a bucket without versioning runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum StaleOperation {
-    Put(Write<Legacy, MutantRules>),
+    Put(Once<Legacy, MutantRules>),
+    /// The first attempt of a PUT that a node of release 0.5.0 coordinates.
+    UnreservedPut(Write<Legacy, MutantRules>),
     PutIf(Conditional<Legacy, Replace, MutantRules>),
     Get(Read<Legacy, MutantRules>),
 }
@@ -97,10 +99,13 @@ pub(crate) fn task_response(row: RowId, reply: Reply<Legacy, Object>) -> (Respon
 }
 
 impl StaleOperation {
-    pub(super) fn new(kind: Unversioned, object: Object, sets: ReplicaSets, op: OpId) -> Self {
+    pub(super) fn new(kind: Unversioned, is_unreserved: bool, object: Object, sets: ReplicaSets, op: OpId) -> Self {
         let content = Content::Value(Version::legacy(object));
         match kind {
-            Unversioned::Put => StaleOperation::Put(Write::new(WriteMode::Available, sets, op, content, u64::MAX)),
+            Unversioned::Put if is_unreserved => {
+                StaleOperation::UnreservedPut(Write::new(WriteMode::Strict, sets, op, content, u64::MAX))
+            }
+            Unversioned::Put => StaleOperation::Put(Once::new(sets, Route::default(), op, content, u64::MAX)),
             Unversioned::PutIf(expect) => {
                 StaleOperation::PutIf(Conditional::new(sets, op, Replace(expect, object), u64::MAX))
             }
@@ -119,6 +124,14 @@ impl StaleOperation {
         let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
         match self {
             StaleOperation::Put(write) => map_outcome(write.on(input), |outcome| match outcome {
+                OnceOutcome::Written(stamp) => {
+                    *ballot = Some(stamp);
+                    Outcome::Completed
+                }
+                OnceOutcome::Gated | OnceOutcome::NoQuorum => Outcome::Unavailable,
+                OnceOutcome::Unknown => Outcome::Unknown,
+            }),
+            StaleOperation::UnreservedPut(write) => map_outcome(write.on(input), |outcome| match outcome {
                 WriteOutcome::Written(stamp) => {
                     *ballot = Some(stamp);
                     Outcome::Completed

@@ -1,8 +1,8 @@
 //! The sequential specification of a versioned key, and a linearizability checker that tries every order.
 //!
 //! The state of the key is a set of versions, and the current version is the one with the highest stamp. An
-//! acknowledged PUT adds a version that becomes current. An unacknowledged attempt of an unconditional PUT may add its
-//! version at any time after the PUT started, in the position of its stamp. So may a conditional PUT of the null
+//! acknowledged PUT adds a version that becomes current. An unconditional PUT whose outcome is unknown may add one
+//! version at any time after it started, in the position of its stamp. So may a conditional PUT of the null
 //! version whose outcome is unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace
 //! the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock rules
 //! are restated here, so that they are checked against the implementation in `spec`.
@@ -135,25 +135,21 @@ fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, e
     let created = call
         .created()
         .or(call.attempts.last().copied().filter(|_| is_legacy_ack));
-    if response.is_some() && !matches!(kind, Kind::Retract(_) | Kind::Settle(_) | Kind::PrepareNullLock) {
+    if response.is_some() && !matches!(kind, Kind::Settle(_) | Kind::PrepareNullLock) {
         add(created, response, 1 << op);
     }
     let unacknowledged = call.attempts.iter().filter(|stamp| Some(**stamp) != created);
     match kind {
-        _ if !may_take_effect && !world.tolerates(Exception::ExtraVersion) => {}
-        Kind::Put | Kind::PutMarker | Kind::PutNull => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
-        Kind::Unversioned(Unversioned::Put) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
         _ if !may_take_effect => {}
+        Kind::Put | Kind::PutMarker | Kind::PutNull | Kind::Unversioned(Unversioned::Put) => {
+            if let Some(last) = call.attempts.last() {
+                add(Some(*last), None, 0);
+            }
+        }
         Kind::Unversioned(_) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 0)),
         Kind::PutIf(_) | Kind::PutNullIf(_) => unacknowledged.for_each(|stamp| add(Some(*stamp), None, 1 << op)),
         Kind::Delete(..) | Kind::Lock(..) | Kind::Amend(_) => add(None, None, 1 << op),
-        Kind::Get
-        | Kind::GetVersion(_)
-        | Kind::List
-        | Kind::Page(_)
-        | Kind::Retract(_)
-        | Kind::Settle(_)
-        | Kind::PrepareNullLock => {}
+        Kind::Get | Kind::GetVersion(_) | Kind::List | Kind::Page(_) | Kind::Settle(_) | Kind::PrepareNullLock => {}
     }
 }
 
@@ -230,7 +226,7 @@ impl Event<'_> {
             (Kind::Lock(_, change), Some(index)) => change_lock(&mut key[index], change),
             (Kind::Amend(_), Some(index)) => amend(&mut key[index]),
             (Kind::Lock(..) | Kind::Amend(_), None) => Outcome::NoSuchVersion,
-            (Kind::Retract(_) | Kind::Settle(_) | Kind::PrepareNullLock, _) => Outcome::Completed,
+            (Kind::Settle(_) | Kind::PrepareNullLock, _) => Outcome::Completed,
         })
     }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::register::Audience;
 use trellis_spec::replica::CopyOutcome;
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::version::{Input, RowId, Step};
@@ -43,6 +44,16 @@ pub(super) struct Transition {
 }
 
 impl View {
+    /// The recipients of a request under this view, as a bit set.
+    pub(super) fn recipients(self, audience: Audience) -> u8 {
+        match audience {
+            Audience::All => self.replicas(),
+            Audience::One(_) | Audience::Several(_) => {
+                audience.recipients(&self.sets()).iter().map(|node| 1 << node.0).sum()
+            }
+        }
+    }
+
     /// The replicas of all active layouts, as a bit set.
     pub(super) fn replicas(self) -> u8 {
         match self {

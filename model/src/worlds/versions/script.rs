@@ -16,7 +16,6 @@
 //! | `K`*n*, `O`*n* | Set retention in compliance or governance mode |
 //! | `S`*n* | Shorten the retention to a time in the past, with the governance bypass |
 //! | `H`*n*, `U`*n* | Place or remove a legal hold |
-//! | `T`*n* | Retract the first rejected attempt of operation *n* |
 //! | `F`*n*, `FC` | Settle the row of the first attempt of operation *n*, or the current row, as maintenance does |
 //! | `V`, `VNM`, `VM`*n*, `Q` | PUT, conditional PUT and GET by a coordinator that treats the bucket as unversioned |
 //! | `Z` | Reconcile the key before the null version is locked. The next operation runs only if this one succeeds. |
@@ -24,7 +23,8 @@
 //! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a
 //! condition the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations
 //! that end in `+` share one operation ID, like the retries of one request. Those that end in `*` delegate
-//! their repairs and skip tombstones, as a node's operations do.
+//! their repairs and skip tombstones, as a node's operations do. `V!` is sent without a reservation, as by a
+//! coordinator of release 0.5.0, and is not retried.
 
 use trellis_spec::register::Value;
 use trellis_spec::version::Condition;
@@ -66,7 +66,6 @@ pub(super) enum Kind {
     Delete(Target, Bypass, Option<Expect>),
     Amend(Target),
     Lock(Target, LockChange),
-    Retract(usize),
     /// Settles a version row, or the current row.
     Settle(Option<Target>),
     Unversioned(Unversioned),
@@ -130,6 +129,12 @@ impl Condition<Object> for Expect {
     }
 }
 
+impl Line {
+    pub(super) fn is_unreserved(&self) -> bool {
+        self.name.ends_with('!')
+    }
+}
+
 impl Script {
     pub(super) fn parse(text: &'static str) -> Option<Script> {
         let (prelude, clients) = text.split_once(':').unwrap_or(("", text));
@@ -137,7 +142,7 @@ impl Script {
         let line = |(position, name): (usize, &'static str)| {
             Some(Line {
                 name,
-                kind: Kind::parse(name.trim_end_matches(['+', '*']))?,
+                kind: Kind::parse(name.trim_end_matches(['+', '*', '!']))?,
                 follows: position > 0,
                 is_retry: name.ends_with('+'),
             })
@@ -199,7 +204,6 @@ impl Kind {
             ("S", _) => Kind::Lock(target?, retain(Mode::Compliance, NOW_MS - 1, Bypass::Governance)),
             ("H", _) => Kind::Lock(target?, LockChange::LegalHold(true)),
             ("U", _) => Kind::Lock(target?, LockChange::LegalHold(false)),
-            ("T", _) => Kind::Retract(number?.into()),
             _ => return None,
         })
     }

@@ -141,7 +141,8 @@ fn next_action(world: &World, state: &State, op: u8) -> Option<Action> {
     let action = actions.iter().copied().find(is_delivery);
     let action = action.or(actions.contains(&timeout).then_some(timeout));
     // If an operation waits only for lost nodes, its only possible step is to reach its deadline.
-    action.or((world.force.is_some() && actions.contains(&deadline)).then_some(deadline))
+    let is_stranded = world.force.is_some() || world.awaits_only_failed(state, op.into());
+    action.or((is_stranded && actions.contains(&deadline)).then_some(deadline))
 }
 
 fn outcome(state: &State, op: u8) -> Option<&Outcome> {

@@ -65,7 +65,8 @@ impl World {
                 } else {
                     request
                 };
-                self.serve_row(index, replica, view, *key, request).map(CallReply::Row)
+                self.serve_or_probe(index, replica, view, *key, request)
+                    .map(CallReply::Row)
             }
             Call::Scan(from) => (self.fence_request(index, replica, view, &call))
                 .map(|()| CallReply::Scanned(self.scan(replica, *from))),

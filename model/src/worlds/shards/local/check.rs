@@ -298,13 +298,12 @@ impl Reads<'_> {
             {
                 let record = Record {
                     after: after | added,
-                    attempts: 1,
                     outcome: Some(Outcome::Found(found)),
                 };
                 entries.push(entry(op, Kind::Read, Key(self.key), record));
                 added |= 1 << op;
             }
-            history::is_valid(&entries, script.keys(), WriteMode::Available)
+            history::is_valid(&entries, script.keys(), WriteMode::Strict)
         };
         if self.state.bucket != BucketState::Active {
             return is_linearizable(None);
