@@ -1,6 +1,7 @@
 //! C2: a read never returns an older value than an earlier read did.
 //!
-//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s.
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s of plain
+//! writes. [C3](super::c3_unconditional) checks the writes of clients, and implies this claim for them.
 
 use stateright::Property;
 
