@@ -8,7 +8,7 @@ pub(super) fn long_version(commit: Option<&str>) -> String {
         "{}\ncommit: {}\ndata formats: {FIRST_FORMAT} to {DATA_FORMAT}\nlink versions: {} to {}",
         env!("CARGO_PKG_VERSION"),
         commit.unwrap_or("unknown"),
-        trellis_link::VERSION,
+        trellis_link::OLDEST_VERSION,
         trellis_link::VERSION,
     )
 }

@@ -14,6 +14,8 @@ use crate::{LinkError, Message};
 /// The outgoing calls of one connection.
 pub(crate) struct Calling {
     pub(crate) connection: Connection,
+    /// The link version of the connection.
+    pub(crate) version: u16,
     calls: Mutex<Calls>,
 }
 
@@ -50,9 +52,10 @@ impl Drop for AbandonGuard<'_> {
 }
 
 impl Calling {
-    pub(crate) fn new(connection: Connection) -> Self {
+    pub(crate) fn new(connection: Connection, version: u16) -> Self {
         Self {
             connection,
+            version,
             calls: Mutex::new(Calls::Open {
                 next_number: 0,
                 waiting: BTreeMap::new(),

@@ -263,9 +263,10 @@ pub(crate) async fn use_connection(
     unneeded: &CancellationToken,
 ) -> bool {
     let (stop, started_at) = (unneeded.child_token(), shared.env.clock.monotonic());
+    let version = session.version();
     let Session { stream, generation } = session;
     let connection = shared.connection(peer.id, lane, Side::Dialer);
-    let calling = Arc::new(Calling::new(connection));
+    let calling = Arc::new(Calling::new(connection, version));
     peer.clear_too_old();
     shared.service.connected(peer.id);
     peer.set_connected(lane, Arc::clone(&calling), route.clone(), stop.clone());

@@ -59,6 +59,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// The link version on which both sides have agreed.
+    pub(crate) fn version(&self) -> u16 {
+        tls::link_version(alpn(&self.stream)).expect("the handshake requires a link version")
+    }
+
     /// Discards the TLS session. The other side must not have sent anything that has not been read yet.
     pub(crate) fn into_socket(self) -> TcpStream {
         match self.stream {
@@ -148,7 +153,7 @@ impl Handshaker {
                 false => Caller::Misdirected,
             });
         }
-        if !tls::is_link(alpn(&stream)) {
+        if tls::link_version(alpn(&stream)).is_none() {
             return Err(HandshakeError::TooOld(peer));
         }
         let binding = binding(&stream)?;
@@ -313,9 +318,9 @@ async fn connect(credentials: &Credentials, socket: TcpStream, peer: PeerId) -> 
         tls::enlarge_buffer(session)
     });
     let stream = TlsStream::from(connecting.await?);
-    match tls::is_link(alpn(&stream)) {
-        true => Ok(stream),
-        false => Err(HandshakeError::TooOld(peer)),
+    match tls::link_version(alpn(&stream)) {
+        Some(_) => Ok(stream),
+        None => Err(HandshakeError::TooOld(peer)),
     }
 }
 

@@ -60,8 +60,10 @@ pub use relay::report::RelayedLink;
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
-/// The link version, which determines the messages that nodes can exchange.
-pub const VERSION: u16 = 21;
+/// The newest link version. The version of a connection determines the messages that it can carry.
+pub const VERSION: u16 = 22;
+/// The oldest link version, which is the newest one of the previous release.
+pub const OLDEST_VERSION: u16 = 21;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -120,6 +122,8 @@ pub enum LinkError {
 pub trait Network: Send + Sync {
     /// Sends `message` to `to` and waits for the reply. There is no timeout: the caller abandons the call by dropping
     /// the future, which discards whatever has not been sent yet.
+    ///
+    /// A call that returns a reply was served exactly once.
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>>;
 
     /// The bytes that this node's calls to the peer have transferred on a lane. They never decrease.
@@ -134,6 +138,11 @@ pub trait Network: Send + Sync {
 
     /// The estimated round-trip time of a small message to the peer, if it is known.
     fn round_trip(&self, to: PeerId) -> Option<Duration>;
+
+    /// The link version of the control connection to the peer, if there is one.
+    fn version(&self, _peer: PeerId) -> Option<u16> {
+        Some(VERSION)
+    }
 }
 
 /// Serves requests from peers.

@@ -337,6 +337,10 @@ impl Network for Mesh {
             .connection
             .round_trip()
     }
+
+    fn version(&self, peer: PeerId) -> Option<u16> {
+        Some(self.shared.roster.get(peer)?.calling(Lane::Control)?.version)
+    }
 }
 
 /// Calls this node's own service in a separate task, as for a peer, so that dropping the call does not interrupt the

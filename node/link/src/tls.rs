@@ -21,14 +21,14 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::PeerId;
 use crate::identity::Identity;
+use crate::{OLDEST_VERSION, PeerId, VERSION};
 
 /// The bytes that precede an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301).
-const LINK_PROTOCOLS: [&[u8]; 1] = [b"trellis/21"];
+const LINK_PROTOCOLS: [(u16, &[u8]); 2] = [(VERSION, b"trellis/22"), (OLDEST_VERSION, b"trellis/21")];
 
 /// The protocol of a machine that has an invitation and wants to join.
 const JOIN_PROTOCOL: &[u8] = b"trellis-join";
@@ -124,7 +124,7 @@ impl Credentials {
 }
 
 fn link_protocols() -> Vec<Vec<u8>> {
-    LINK_PROTOCOLS.map(<[u8]>::to_vec).into()
+    LINK_PROTOCOLS.map(|(_, name)| name.to_vec()).into()
 }
 
 /// Whether the dialer selected the join protocol.
@@ -137,9 +137,10 @@ pub(crate) fn is_discovery(alpn: Option<&[u8]>) -> bool {
     alpn == Some(DISCOVERY_PROTOCOL)
 }
 
-/// Whether both sides have agreed on a link version.
-pub(crate) fn is_link(alpn: Option<&[u8]>) -> bool {
-    alpn.is_some_and(|name| LINK_PROTOCOLS.contains(&name))
+/// The link version on which both sides have agreed, if any.
+pub(crate) fn link_version(alpn: Option<&[u8]>) -> Option<u16> {
+    let (version, _) = LINK_PROTOCOLS.iter().find(|(_, name)| alpn == Some(*name))?;
+    Some(*version)
 }
 
 /// A placeholder server name. The rustls API requires one, but raw public keys do not use it.

@@ -3,8 +3,8 @@
 //!
 //! Callers observe the same errors as with a mesh: a call to a peer that is known to be unreachable fails immediately,
 //! and a lost message causes [`LinkError::Lost`] only after the peer timeout. The network gives fewer guarantees than
-//! TCP, because the protocols must not rely on them: requests can be reordered, served twice, or delivered to a node
-//! after it has restarted.
+//! TCP, because the protocols must not rely on them: requests can be reordered, or delivered to a node after it has
+//! restarted. A request can also be served after its call has failed, and so at any time relative to its repetition.
 
 mod bandwidth;
 mod keychains;
@@ -22,7 +22,7 @@ use trellis_env::simulation::{SimulatedNode, Simulation};
 use trellis_locks::Mutex;
 
 use crate::mesh::check_size;
-use crate::{Keychain, Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
+use crate::{Keychain, Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic, VERSION};
 use bandwidth::{Bandwidth, Leg};
 use keychains::Handshake;
 use relays::Routers;
@@ -40,7 +40,7 @@ pub struct Faults {
     pub straggler_delay_max: Duration,
     /// The rate of lost messages.
     pub losses_per_million: u32,
-    /// The rate of requests that are delivered twice.
+    /// The rate of requests that are delivered twice. Their calls fail, as if the connection had been lost.
     pub duplicates_per_million: u32,
     /// The time that a node takes to detect that a peer is unreachable.
     pub silence: Duration,
@@ -91,6 +91,8 @@ struct State {
     /// The directions that drop all messages, and the time at which each was cut.
     cuts: BTreeMap<Path, Duration>,
     keychains: BTreeMap<PeerId, Arc<Keychain>>,
+    /// The newest link version of each node that has an older one than this release.
+    versions: BTreeMap<PeerId, u16>,
     bandwidth: Bandwidth,
     routers: Routers,
 }
@@ -114,6 +116,7 @@ impl SimulatedNetwork {
             lags: BTreeMap::new(),
             cuts: BTreeMap::new(),
             keychains: BTreeMap::new(),
+            versions: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
             routers: Routers::default(),
         }));
@@ -150,6 +153,11 @@ impl SimulatedNetwork {
                 .distances
                 .extend([((first, second), delay_min), ((second, first), delay_min)])
         });
+    }
+
+    /// Sets the link version that other nodes see on their connections to this one.
+    pub fn set_version(&self, node: PeerId, version: u16) {
+        self.state(|state| state.versions.insert(node, version));
     }
 
     /// Delays messages in one direction. Unlike a distance, a lag is not included in the round-trip time that nodes
@@ -304,6 +312,12 @@ impl Network for Endpoint {
         let route = connected.then(|| self.network.route((self.me, to)))??;
         Some(route.hops().map(|hop| 2 * self.network.distance(hop)).sum())
     }
+
+    fn version(&self, peer: PeerId) -> Option<u16> {
+        let version = self.network.state(|state| state.versions.get(&peer).copied());
+        let is_connected = self.network.is_connected(self.me, peer);
+        is_connected.then(|| version.unwrap_or(VERSION))
+    }
 }
 
 impl SimulatedNetwork {
@@ -320,7 +334,8 @@ impl SimulatedNetwork {
             }
             Handshake::Rejected => return Err(LinkError::NotConnected),
         };
-        if self.simulation.chance(self.faults().duplicates_per_million) {
+        let is_duplicated = self.simulation.chance(self.faults().duplicates_per_million);
+        if is_duplicated {
             let (network, message) = (self.clone(), message.clone());
             let duplicate = async move { drop(network.carry(connection, lane, message, &|| false).await) };
             spawner.spawn("twin", Box::pin(duplicate));
@@ -329,7 +344,8 @@ impl SimulatedNetwork {
         let task = async move {
             // The receiver is gone if the caller abandoned the call or crashed.
             let reply = self.carry(connection, lane, message, &|| sender.is_closed()).await;
-            let _ = sender.send(reply);
+            // A real connection never repeats a request, so a caller knows of every copy that may have been served.
+            let _ = sender.send(if is_duplicated { Err(LinkError::Lost) } else { reply });
         };
         spawner.spawn("message", Box::pin(task));
         receiver.await.unwrap_or(Err(LinkError::Lost))

@@ -150,11 +150,14 @@ fn requests_can_be_reordered_and_duplicated() {
         for number in 0..100 {
             calls.spawn(a.call(B, Lane::Control, request(number)));
         }
-        assert!(calls.join_all().await.iter().all(Result::is_ok));
+        let replies = calls.join_all().await;
+        let lost = replies.iter().filter(|reply| **reply == Err(LinkError::Lost)).count();
+        assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 100 - lost);
         // Duplicates may still be in transit.
         simulation.sleep(Duration::from_secs(1)).await;
         let served = log.served();
         assert!((120..180).contains(&served.len()), "{} served", served.len());
+        assert_eq!(served.len(), 100 + lost, "each duplicate must fail its call");
         assert!(!served.is_sorted());
     });
 }

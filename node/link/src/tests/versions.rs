@@ -1,4 +1,4 @@
-//! Tests of the rejection of nodes that share no link version with this one.
+//! Tests of the choice of a link version, and of the rejection of nodes that share none with this one.
 
 use rustls::server::Acceptor;
 use tokio::io::AsyncReadExt;
@@ -40,6 +40,29 @@ async fn dial_as(identity: &Identity, node: &Node, names: &[&str]) {
     let connecting = TlsConnector::from(Arc::new(config)).connect(tls::server_name(), socket);
     let mut stream = connecting.await.unwrap();
     assert!(stream.read_u8().await.is_err(), "an older node has received data");
+}
+
+#[tokio::test]
+async fn connection_has_the_newest_version_that_both_nodes_support() {
+    with_timeout(async {
+        let (node, listener) = Node::new().await;
+        let (peer, peer_listener) = Node::new().await;
+        let mesh = node.start(listener, vec![peer.id_and_address()], echo());
+        assert_eq!(mesh.version(peer.id()), None);
+        let _peer_mesh = peer.start(peer_listener, vec![], echo());
+        connected(&mesh).await;
+        assert_eq!(mesh.version(peer.id()), Some(22));
+
+        // The previous release offers these protocols.
+        let mut config = Credentials::new(&Identity::generate()).dial(node.id());
+        config.alpn_protocols = protocols(&["trellis/21", "trellis-join"]);
+        let socket = TcpStream::connect(&node.address).await.unwrap();
+        let connecting = TlsConnector::from(Arc::new(config)).connect(tls::server_name(), socket);
+        let mut stream = connecting.await.unwrap();
+        assert_eq!(tls::link_version(stream.get_ref().1.alpn_protocol()), Some(21));
+        assert!(stream.read_u8().await.is_ok(), "the node must send its hello");
+    })
+    .await;
 }
 
 #[tokio::test]

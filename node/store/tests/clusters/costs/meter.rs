@@ -104,6 +104,10 @@ impl Network for Metered<Arc<dyn Network>> {
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         self.inner.round_trip(to)
     }
+
+    fn version(&self, peer: PeerId) -> Option<u16> {
+        self.inner.version(peer)
+    }
 }
 
 impl<S: Service> Service for Metered<Arc<S>> {
