@@ -112,7 +112,7 @@ pub use replica::relay::StoreFrom;
 pub use replica::rows::search::hit;
 pub use replica::versions::GATE_OP;
 pub use replica::versions::convert::version_of;
-pub use replica::{Replica, ReplicaService};
+pub use replica::{OFFER, Replica, ReplicaService};
 pub use transition::elect::{ElectError, ElectionResult, elect, force};
 pub use transition::first_layout::{forget_first_layout, is_untouched};
 pub use transition::surviving_rows::SurvivingRows;

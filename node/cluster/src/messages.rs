@@ -13,6 +13,7 @@ use trellis_spec::listing::Tombstones;
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::register::Reply;
 use trellis_spec::row::{BlockReference, BucketId, Row, VersionedKey};
+use trellis_spec::stamp::Stamp;
 
 use crate::bandwidth::{BandwidthRequest, UplinkReport};
 use crate::blocks::block_store::{BlockState, VerifiedBlock};
@@ -80,6 +81,7 @@ pub fn visit_messages(visitor: &mut impl MessageVisitor) {
     visitor.postcard::<ShareCall>("shares");
     visitor.postcard::<BlockState>("shares/inspect-reply");
     visitor.postcard::<StoreFrom>("store-from");
+    visitor.postcard::<Stamp>("unreserve");
     visitor.postcard::<UsageRequest>("usage");
     visitor.postcard::<UsageReports>("usage/reply");
     visitor.postcard::<(BTreeMap<BucketId, u64>, CountReports)>("usage/reply-body");

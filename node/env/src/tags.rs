@@ -52,6 +52,8 @@ pub mod message {
         SETTINGS = b'S';
         /// A request about the [shares](trellis_spec::share) of a block.
         SHARES = b'f';
+        /// The end of a write's [reservations](trellis_spec::reservation). It needs link version 22.
+        UNRESERVE = b'U';
         /// A query for bucket usage.
         USAGE = b'u';
         /// A request for the K2V polls whose items have changed on the receiver.

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::store::multipart::PART_MIN_BYTES;
 use trellis_spec::block::GracePeriods;
 use trellis_spec::causal::MarkerLifetime;
-use trellis_spec::register::WriteMode;
 use trellis_spec::upload::IdlePeriods;
 use trellis_storage::BLOCK_MAX_BYTES;
 
@@ -12,9 +11,6 @@ use trellis_storage::BLOCK_MAX_BYTES;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// How an unconditional write handles a replica that has seen a newer stamp (version number): `available` retries,
-    /// and `strict` never does.
-    pub unconditional_writes: WriteMode,
     /// The maximum time that an operation on a row waits for replicas.
     pub request_deadline_ms: u64,
     /// How long to wait for a replica whose reply is useful but not required.
@@ -114,7 +110,6 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            unconditional_writes: WriteMode::Available,
             request_deadline_ms: 5_000,
             straggler_timeout_ms: 150,
             hedge_ms: 60,

@@ -9,7 +9,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::date::{Trust, deadline_extension_us};
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{Fetch, Purpose, Reply, Request, WriteMode};
+use trellis_spec::register::{Fetch, Purpose, Reply, Request};
 use trellis_spec::row::Address;
 use trellis_spec::stamp::{Issuer, Stamp};
 
@@ -78,21 +78,15 @@ impl Coordinator {
         issuer.issue(now_us.max(self.replica.greatest_us().min(latest_us)), above)
     }
 
-    /// The first stamp of an unconditional write. A strict write gets no second stamp, so once this node has seen a
-    /// ballot from the future, it queries the row and starts above its ballot.
-    pub(super) async fn first_stamp(&self, row: &Address) -> Stamp {
-        let is_strict = self.limits.unconditional_writes == WriteMode::Strict;
-        if !is_strict
-            || !self
-                .last_future_ballot
-                .was_within(PROBE_PERIOD, self.env.clock.monotonic())
-        {
-            return self.stamp(Stamp::ZERO);
-        }
-        self.stamp(match self.probe_extension_us(row).await {
-            0 => Stamp::ZERO,
-            extension_us => Stamp::new(self.latest_us().saturating_add(extension_us), 0),
-        })
+    /// The stamp that a retry must exceed, after an attempt that took `elapsed` has lost to the stamp `seen`.
+    ///
+    /// The other writers' clocks have advanced since, and will advance until the retry arrives. Without this lead, a
+    /// coordinator that is far from the replicas, or whose clock is behind, would lose every time.
+    pub fn with_lead(&self, seen: Stamp, elapsed: Duration, until_us: u64) -> Stamp {
+        let lead_us = u64::try_from(elapsed.as_micros() * 2).unwrap_or(u64::MAX);
+        // The retry's own stamp is one microsecond later.
+        let limit_us = self.latest_us().min(until_us).saturating_sub(1);
+        seen.max(Stamp::new(seen.time.saturating_add(lead_us).min(limit_us), 0))
     }
 
     /// Fails unless this node's clock may be used for a write.

@@ -160,10 +160,7 @@ impl Coordinator {
     /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
     /// suffices if it is this node.
     fn recipients(&self, place: &Place, audience: Audience) -> (Vec<NodeId>, usize) {
-        let nodes = match audience {
-            Audience::All => self.nearest_first(place.sets.members()),
-            Audience::One(node) => vec![node],
-        };
+        let nodes = self.nearest_first(audience.recipients(&place.sets));
         let with_body = if nodes.first() == Some(&self.me()) { 1 } else { 2 };
         (nodes, with_body)
     }

@@ -34,6 +34,8 @@ pub struct RequestContext {
     purpose: Purpose,
     /// The shard and the version of the fence that the request carries.
     pub(super) fence: Option<(ShardId, u64)>,
+    /// Whether the request is a write that ends the reservation of its stamp.
+    pub(super) is_offer: bool,
 }
 
 /// The purpose of a request.
@@ -52,6 +54,7 @@ impl RequestContext {
             view: envelope.view,
             newest: envelope.newest,
             fence: None,
+            is_offer: false,
             purpose: if envelope.call.needs_watermark() {
                 Purpose::Service
             } else {
@@ -68,6 +71,7 @@ impl RequestContext {
             newest,
             purpose: Purpose::Service,
             fence: None,
+            is_offer: false,
         }
     }
 
@@ -79,6 +83,7 @@ impl RequestContext {
             newest,
             purpose: Purpose::Transfer,
             fence: None,
+            is_offer: false,
         }
     }
 
@@ -132,6 +137,9 @@ pub enum ReplicaError {
     /// The vote that the replica has no space for, and the log position of the state that it reports.
     #[error("the disk is full")]
     Unstored(Box<Reply<Row>>, Position),
+    /// The replica has no space for the write whose stamp it is asked to reserve.
+    #[error("the disk is full")]
+    NoSpace,
     #[error(transparent)]
     Overloaded(#[from] Overloaded),
     #[error(transparent)]
@@ -163,7 +171,7 @@ impl ReplicaError {
     /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {
-            ReplicaError::Unstored(..) => true,
+            ReplicaError::Unstored(..) | ReplicaError::NoSpace => true,
             ReplicaError::Cells(error) => error.is_full(),
             ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
             ReplicaError::BlockStore(error) => error.is_full(),
@@ -200,6 +208,7 @@ impl ReplicaError {
             ReplicaError::BlockStore(error) => error.is_stopping(),
             ReplicaError::StaleView(_)
             | ReplicaError::Unstored(..)
+            | ReplicaError::NoSpace
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
             | ReplicaError::Declined
@@ -270,6 +279,7 @@ impl Replica {
             | ReplicaError::Declined
             | ReplicaError::Resharded(_)
             | ReplicaError::Unstored(..)
+            | ReplicaError::NoSpace
             | ReplicaError::Overloaded(_) => return,
             ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
@@ -329,7 +339,7 @@ impl Replica {
                 shard: fence.shard,
                 version: fence.version,
             },
-            ReplicaError::Unstored(..) => CallReply::Full,
+            ReplicaError::Unstored(..) | ReplicaError::NoSpace => CallReply::Full,
             rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_))
                 if rejection.is_full() =>
             {

@@ -32,6 +32,7 @@ mod step;
 pub(crate) mod usage;
 pub(crate) mod versions;
 
+pub use holds::OFFER;
 pub use payload::Payload;
 pub use service::ReplicaService;
 
@@ -96,7 +97,7 @@ pub struct Replica {
     pub layouts: Arc<Layouts>,
     pub cells: Cells,
     items: Items,
-    /// The keys whose writes are delayed in favour of a read.
+    /// The keys whose writes are delayed in favour of a read, or of a write that has reserved its stamp.
     pub(crate) held_keys: HeldKeys,
     page_slots: PageSlots,
     reader: RowReader,
@@ -375,8 +376,9 @@ impl Replica {
                 Err(rejection) => return Box::pin(self.reject(rejection)).await,
             };
         }
-        if (holder.is_some() || self.held_keys.exist())
-            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder)).await
+        context.is_offer = matches!(&payload, Payload::Received(body) if body[..] == *OFFER);
+        if (holder.is_some() || self.held_keys.has_holds())
+            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder, context.is_offer)).await
         {
             return (rejection, Bytes::new());
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
     BANDWIDTH, CHANGES, CONDITION, EVENTS, GARBAGE, GOSSIP, GREETING, HANDOVER, HOLD, RECALL, RELEASE, SECRET, SHARES,
-    STORE_FROM, USAGE, WATCHES,
+    STORE_FROM, UNRESERVE, USAGE, WATCHES,
 };
 use trellis_link::{Keychain, Message, PeerId, Service};
 use trellis_s3api::front::record_small_request;
@@ -88,6 +88,13 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, message: Message) -> M
         Some((&RELEASE, request)) => match decode(request) {
             Ok(id) => {
                 replica.held_keys.release(id);
+                message_of(&())
+            }
+            Err(error) => reject_malformed(from, &error),
+        },
+        Some((&UNRESERVE, request)) => match decode(request) {
+            Ok(stamp) => {
+                replica.held_keys.unreserve(stamp);
                 message_of(&())
             }
             Err(error) => reject_malformed(from, &error),

@@ -237,7 +237,7 @@ fn send_to_electors<'a>(
     round_request: &RoundRequest<Layout>,
 ) -> Vec<Boxed<'a, ElectorReply>> {
     let is_recipient = |node: &&NodeId| match round_request.audience {
-        Audience::All => true,
+        Audience::All | Audience::Several(_) => true,
         Audience::One(recipient) => recipient == **node,
     };
     let predecessor = coordinator.layouts().now().mark();

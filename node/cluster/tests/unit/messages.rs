@@ -48,6 +48,8 @@ fn messages_keep_their_encodings() {
         message::WATCHES,
     ];
     recording.bytes("tags", &tags);
+    recording.bytes("tags/unreserve", &[message::UNRESERVE]);
+    recording.bytes("envelope/offer", trellis_cluster::OFFER);
     recording.bytes("encoding-version", &encode(&()));
     let faults = [
         StorageFault::ReadOnly,

@@ -81,7 +81,7 @@ impl Buckets {
 
     /// The error for a request whose bucket has been deleted. If the name now refers to another bucket, the lookup was
     /// stale and the client is asked to retry.
-    pub(super) async fn deleted_error(&self, bucket: &BucketInfo) -> StoreError {
+    pub(crate) async fn deleted_error(&self, bucket: &BucketInfo) -> StoreError {
         self.cache.remove(&bucket.name);
         match self.resolve_name(&bucket.name).await {
             Ok(Some((_, id))) if id != bucket_id(bucket) => StoreError::SlowDown,

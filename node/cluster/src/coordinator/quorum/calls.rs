@@ -22,6 +22,7 @@ use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::StorageFault;
 
+use super::silence::Silence;
 use super::transfer::DeferredBytes;
 use crate::common::limits::Limits;
 use crate::layouts::Layouts;
@@ -39,6 +40,7 @@ pub struct Calls {
     /// The known nodes, whether or not they are in a layout.
     known_nodes: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
     pub(super) deferred: Arc<DeferredBytes>,
+    pub(super) silence: Arc<Silence>,
     resend_delay: Duration,
     deadline: Duration,
 }
@@ -52,6 +54,7 @@ impl Calls {
             network,
             known_nodes: Arc::default(),
             deferred: Arc::default(),
+            silence: Arc::default(),
             resend_delay: Duration::from_millis(limits.resend_delay_ms),
             deadline: Duration::from_millis(limits.request_deadline_ms),
         }
@@ -83,8 +86,22 @@ impl Calls {
         payload: Payload,
         holder: Option<HoldId>,
     ) -> Boxed<'static, ReplyWithBody> {
+        self.call_then(node, lane, envelope, payload, holder, |reply, _| reply)
+    }
+
+    /// Like [`Self::call_holding`], but passes the reply to `finish`, which also learns whether an earlier copy of the
+    /// request may have been served.
+    pub(super) fn call_then<T: Send + 'static>(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        envelope: Envelope,
+        payload: Payload,
+        holder: Option<HoldId>,
+        finish: impl FnOnce(ReplyWithBody, bool) -> T + Send + 'static,
+    ) -> Boxed<'static, T> {
         if self.is_excluded() {
-            return Box::pin(std::future::ready((CallReply::Failed, Bytes::new())));
+            return Box::pin(std::future::ready(finish((CallReply::Failed, Bytes::new()), false)));
         }
         let partition = envelope.partition;
         if node == self.me {
@@ -98,7 +115,7 @@ impl Calls {
                 let reply = replica.serve_own_call(envelope, payload, holder).await;
                 budget::record_received(|| encoded_bytes(&reply.0) + reply.1.len());
                 budget::stop_if_exceeded().await;
-                reply
+                finish(reply, false)
             });
         }
         let head = match holder {
@@ -106,7 +123,12 @@ impl Calls {
             None => encode(&envelope),
         };
         let body = payload.into_bytes();
-        self.call_remote(node, lane, partition, Message { head, body })
+        let (calls, message) = (self.clone(), Message { head, body });
+        Box::pin(async move {
+            let mut was_lost = false;
+            let reply = calls.reconcile(node, lane, partition, &message, &mut was_lost).await;
+            finish(reply, was_lost)
+        })
     }
 
     /// Whether this node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
@@ -124,69 +146,78 @@ impl Calls {
         message: Message,
     ) -> Boxed<'static, ReplyWithBody> {
         let calls = self.clone();
-        Box::pin(async move {
-            // The request's view may depend on this node's own announcements that it has synced a partition. The peer
-            // adopts that view, so the announcements must be durable first.
-            if calls.layouts().durable().await.is_err() {
-                return (CallReply::Failed, Bytes::new());
-            }
-            let mut deferred_at = None;
-            loop {
-                let received = calls.send(node, lane, &message).await;
-                match &received.0 {
-                    CallReply::Refused(Refusal::NeedLayout(version)) => {
-                        calls.deferred.add(node, lane, message.size_bytes());
-                        let since = *deferred_at.get_or_insert_with(|| calls.env.clock.monotonic());
-                        if calls.exchange(node).await.is_some_and(|newest| newest >= *version) {
-                            continue;
-                        }
-                        // A peer with a full disk cannot store the layout. A caller that waits while data is moving
-                        // would take these exchanges for progress, and never time out.
-                        if calls.env.clock.monotonic() >= since + calls.deadline {
-                            return (CallReply::Failed, Bytes::new());
-                        }
-                        calls.env.clock.sleep(calls.resend_delay).await;
-                    }
-                    CallReply::Refused(Refusal::Entering) => {
-                        calls.deferred.add(node, lane, message.size_bytes());
-                        calls.env.clock.sleep(calls.resend_delay).await;
-                    }
-                    CallReply::Refused(Refusal::Stale(view) | Refusal::NotOwner(view)) => {
-                        calls.catch_up(node, partition, *view).await;
-                        return received;
-                    }
-                    CallReply::Row { .. } | CallReply::Scanned(_) | CallReply::Summaries(_) | CallReply::Deleted(_) => {
-                        return received;
-                    }
-                    CallReply::Stored
-                    | CallReply::NeedData
-                    | CallReply::Block
-                    | CallReply::NoBlock
-                    | CallReply::Pulled(_)
-                    | CallReply::Digest { .. }
-                    | CallReply::Leaves(_)
-                    | CallReply::References { .. }
-                    | CallReply::Reported(_)
-                    | CallReply::Forgotten(_) => return received,
-                    CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => return received,
-                    CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => return received,
-                    CallReply::Searched(_) | CallReply::CurrentHeads(_) => return received,
-                    CallReply::Items { .. } | CallReply::Failed => return received,
-                    CallReply::Full => {
-                        calls.replica.repairs().contact.full_peers.lock().insert(node);
-                        return received;
-                    }
-                }
-            }
-        })
+        Box::pin(async move { calls.reconcile(node, lane, partition, &message, &mut false).await })
     }
 
-    /// Resends a message until there is a reply.
-    async fn send(&self, node: NodeId, lane: Lane, message: &Message) -> ReplyWithBody {
+    /// Sends a call until the peer serves or rejects it. `was_lost` covers all of these copies.
+    async fn reconcile(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        partition: Partition,
+        message: &Message,
+        was_lost: &mut bool,
+    ) -> ReplyWithBody {
+        // The request's view may depend on this node's own announcements that it has synced a partition. The peer
+        // adopts that view, so the announcements must be durable first.
+        if self.layouts().durable().await.is_err() {
+            return (CallReply::Failed, Bytes::new());
+        }
+        let mut deferred_at = None;
+        loop {
+            let received = self.send(node, lane, message, was_lost).await;
+            match &received.0 {
+                CallReply::Refused(Refusal::NeedLayout(version)) => {
+                    self.deferred.add(node, lane, message.size_bytes());
+                    let since = *deferred_at.get_or_insert_with(|| self.env.clock.monotonic());
+                    if self.exchange(node).await.is_some_and(|newest| newest >= *version) {
+                        continue;
+                    }
+                    // A peer with a full disk cannot store the layout. A caller that waits while data is moving
+                    // would take these exchanges for progress, and never time out.
+                    if self.env.clock.monotonic() >= since + self.deadline {
+                        return (CallReply::Failed, Bytes::new());
+                    }
+                    self.env.clock.sleep(self.resend_delay).await;
+                }
+                CallReply::Refused(Refusal::Entering) => {
+                    self.deferred.add(node, lane, message.size_bytes());
+                    self.env.clock.sleep(self.resend_delay).await;
+                }
+                CallReply::Refused(Refusal::Stale(view) | Refusal::NotOwner(view)) => {
+                    self.catch_up(node, partition, *view).await;
+                    return received;
+                }
+                CallReply::Row { .. } | CallReply::Scanned(_) | CallReply::Summaries(_) | CallReply::Deleted(_) => {
+                    return received;
+                }
+                CallReply::Stored
+                | CallReply::NeedData
+                | CallReply::Block
+                | CallReply::NoBlock
+                | CallReply::Pulled(_)
+                | CallReply::Digest { .. }
+                | CallReply::Leaves(_)
+                | CallReply::References { .. }
+                | CallReply::Reported(_)
+                | CallReply::Forgotten(_) => return received,
+                CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => return received,
+                CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => return received,
+                CallReply::Searched(_) | CallReply::CurrentHeads(_) => return received,
+                CallReply::Items { .. } | CallReply::Failed => return received,
+                CallReply::Full => {
+                    self.replica.repairs().contact.full_peers.lock().insert(node);
+                    return received;
+                }
+            }
+        }
+    }
+
+    /// Resends a message until there is a reply. Sets `was_lost` if a copy may have been served without one.
+    async fn send(&self, node: NodeId, lane: Lane, message: &Message, was_lost: &mut bool) -> ReplyWithBody {
         let Some(peer) = self.peer_of(node) else {
             return (CallReply::Failed, Bytes::new());
         };
-        let mut was_lost = false;
         loop {
             // This node may have been rolled back, in which case its own vote must not be combined with the peer's.
             if let Some(trust) = self.replica.peer_trust().filter(|trust| trust.awaits_check(peer))
@@ -202,13 +233,13 @@ impl Calls {
                     budget::record_received(|| reply.size_bytes());
                     let (reply, body) = decode_reply(reply);
                     // A rejection for overload shows that nothing was stored only if no earlier copy was served.
-                    let is_inconclusive = was_lost
+                    let is_inconclusive = *was_lost
                         && reply == CallReply::Failed
                         && StorageFault::decode(&body) == Some(StorageFault::Overloaded);
                     return (reply, if is_inconclusive { Bytes::new() } else { body });
                 }
                 Err(error @ (LinkError::NotConnected | LinkError::Lost)) => {
-                    was_lost |= error == LinkError::Lost;
+                    *was_lost |= error == LinkError::Lost;
                     self.env.clock.sleep(self.resend_delay).await;
                 }
                 Err(error @ LinkError::TooLarge { .. }) => {

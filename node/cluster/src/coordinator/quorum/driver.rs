@@ -22,14 +22,13 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Audience, Reply, Request, RoundRequest};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::UnstoredVote;
-use trellis_storage::StorageFault;
 
 use super::misses::{PendingAcks, ack_of};
 use super::replies::{Rejections, ReplyTracker, RoundReply, repairs_row};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Subject};
 use crate::coordinator::routing::route::is_redirection;
-use crate::replica::fencing::{CORRUPT_ROW, RequestContext};
+use crate::replica::fencing::RequestContext;
 use crate::wire::{decode, encoded_bytes};
 
 /// The outcome of an attempt, and what the replies showed about gates and disks.
@@ -135,7 +134,7 @@ impl<'a> Quorum<'a> {
         round: &RoundRequest<Row>,
     ) -> Option<Reply<Row>> {
         let (place, me) = (&self.place, self.coordinator.me());
-        let (&Request::Read(fetch), Audience::All) = (&round.request, round.audience) else {
+        let (Request::Read(_), Audience::All) = (&round.request, round.audience) else {
             return None;
         };
         let is_plain = place.route.is_none() && place.holder.is_none() && self.sources.is_none();
@@ -143,10 +142,10 @@ impl<'a> Quorum<'a> {
             return None;
         }
         let context = RequestContext::of_reader(place.partition, place.view, place.newest);
-        let (reply, gate) = self
-            .coordinator
-            .replica
-            .try_read_row(context, row.key, row.gate?, fetch)?;
+        let (reply, gate) =
+            self.coordinator
+                .replica
+                .try_serve_row(context, row.key, Some(row.gate?), &round.request)?;
         budget::record_received(|| encoded_bytes(&reply));
         self.tracker.gate = self.tracker.gate.combined(gate);
         self.early_replica = Some(me);
@@ -161,8 +160,7 @@ impl<'a> Quorum<'a> {
         audience: Audience,
         call_for: &mut dyn FnMut(NodeId, bool) -> Call,
     ) {
-        self.tracker.next_round(round, is_proposal);
-        (self.stragglers, self.is_late) = (None, false);
+        self.start_round(round, is_proposal);
         let (mut nodes, with_body) = self.coordinator.recipients(&self.place, audience);
         if let Some(sources) = self
             .sources
@@ -183,14 +181,19 @@ impl<'a> Quorum<'a> {
             let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
             self.add_call(Box::pin(async move {
                 let (reply, body) = pending.await;
-                let mut received = RoundReply::new(round, node, reply, StorageFault::decode(&body));
-                received.is_corrupt = body == CORRUPT_ROW;
+                let mut received = RoundReply::with_body(round, node, reply, &body);
                 if counts_unstored && received.reply == CallReply::Full {
                     received.unstored = decode(&body).ok();
                 }
                 received
             }));
         }
+    }
+
+    /// Starts a round whose calls the driver [adds](Self::add_call).
+    pub(super) fn start_round(&mut self, round: u32, is_proposal: bool) {
+        self.tracker.next_round(round, is_proposal);
+        (self.stragglers, self.is_late) = (None, false);
     }
 
     /// Discards the calls and replies so far, for a new attempt that numbers its rounds from the start. The deadline
@@ -303,7 +306,7 @@ impl<'a> Quorum<'a> {
         Some(self.move_to(new_place))
     }
 
-    fn move_to(&mut self, place: Place) -> ReplicaSets {
+    pub(super) fn move_to(&mut self, place: Place) -> ReplicaSets {
         let holder = self.place.holder.take();
         self.sources = None;
         self.place = Place { holder, ..place };
@@ -329,7 +332,7 @@ impl<'a> Quorum<'a> {
         }
     }
 
-    fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
+    pub(super) fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
         self.start_deadline();
         if self.has_strict_deadline && self.poll_deadline(context).is_ready() {
             return Poll::Ready(Err(Timeout::Deadline));

@@ -14,8 +14,10 @@ use trellis_spec::version::{self, Response};
 use trellis_storage::StorageFault;
 
 use super::misses::ack_of;
+use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::inventory::misses::Miss;
+use crate::replica::fencing::CORRUPT_ROW;
 
 /// For each replica that replied to a proposal, whether it stored the value, or why not.
 pub(in crate::coordinator) type Acks = BTreeMap<NodeId, Result<(), Miss>>;
@@ -28,7 +30,9 @@ pub struct RoundReply {
     /// The fault for which the replica stored nothing, if it named one.
     fault: Option<StorageFault>,
     /// Whether the replica has abstained from a corrupt row.
-    pub(super) is_corrupt: bool,
+    is_corrupt: bool,
+    /// Whether an earlier copy of the request may have been served. Only a client's unconditional write sets it.
+    pub(super) was_lost: bool,
     /// The vote that a full replica has not stored, if the attempt may count it.
     pub(super) unstored: Option<Box<Reply<Row>>>,
 }
@@ -41,8 +45,24 @@ impl RoundReply {
             reply,
             fault,
             is_corrupt: false,
+            was_lost: false,
             unstored: None,
         }
+    }
+
+    /// A reply whose body may name the cause of a failure.
+    pub(super) fn with_body(round: u32, node: NodeId, reply: CallReply, body: &[u8]) -> Self {
+        RoundReply {
+            is_corrupt: body == CORRUPT_ROW,
+            ..RoundReply::new(round, node, reply, StorageFault::decode(body))
+        }
+    }
+
+    /// Whether the replica has stopped before it changed anything. A failure without a cause can follow the change, for
+    /// example if the flush has failed.
+    pub(super) fn is_declined(&self) -> bool {
+        let has_cause = self.fault.is_some() || self.is_corrupt;
+        self.reply == CallReply::Full || is_redirection(&self.reply) || (self.reply == CallReply::Failed && has_cause)
     }
 }
 
@@ -186,6 +206,11 @@ impl ReplyTracker {
         self.proposals > 0
     }
 
+    /// Whether this is the last round that carried a value.
+    pub(super) fn is_proposal(&self, round: u32) -> bool {
+        self.proposal.as_ref().is_some_and(|(last, _)| *last == round)
+    }
+
     /// The last round that carried a value and the replies to it so far, if a majority has stored that value.
     pub fn acknowledged(self, sets: &ReplicaSets) -> Option<(u32, Acks)> {
         let (round, acks) = self.proposal?;
@@ -205,6 +230,13 @@ impl ReplyTracker {
             has_met_corruption: self.has_met_corruption,
             fault: self.fault.filter(|_| self.is_quorum_impossible(sets)),
         }
+    }
+
+    /// The error of a write that is known to have stored nothing. The disks are its cause if they alone prevent a quorum.
+    pub(super) fn unwritten_error(&self, sets: &ReplicaSets) -> ClusterError {
+        let by_all = sets.lacks_quorum_without(|node| self.full.contains(&node)) && !self.full.is_empty();
+        let rejections = self.rejections(sets);
+        Rejections { by_all, ..rejections }.or_no_quorum()
     }
 
     /// Whether it is certain that no replica stored anything, because all disks are full or have a fault.

@@ -11,12 +11,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::local;
-use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::peer::{Call, CallReply, Envelope};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Address, BucketId, Placement, RowKey};
 use trellis_spec::shard::{
@@ -90,6 +91,32 @@ impl Place {
     pub(in crate::coordinator) fn node_of(&self, member: NodeId) -> NodeId {
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(member));
         replica.map_or(member, |(node, _)| node)
+    }
+
+    /// The node, the envelope and the payload of a call with this body to a member of the quorum.
+    pub(in crate::coordinator) fn address(
+        &self,
+        member: NodeId,
+        call: Call,
+        body: Option<Bytes>,
+    ) -> (NodeId, Envelope, Payload) {
+        let Some(route) = &self.route else {
+            return (
+                member,
+                self.envelope(call),
+                body.map_or(Payload::Nothing, Payload::Received),
+            );
+        };
+        let (node, place, header) = match route.destination_of(member) {
+            Some((destination, node)) => (node, &destination.place, &destination.header),
+            None => (member, self, &route.header),
+        };
+        let call = Box::new(relocated(call, header.fence.shard));
+        let payload = match body {
+            Some(body) => Payload::Received([&encode(&call)[..], &body[..]].concat().into()),
+            None => Payload::Call(call),
+        };
+        (node, place.envelope(Call::Shard(Box::new(header.clone()))), payload)
     }
 
     /// The bucket, if its rows are stored under the IDs of shards.
@@ -246,22 +273,8 @@ impl Coordinator {
         call: Call,
         abridgement: Option<&Abridgement>,
     ) -> Boxed<'static, ReplyWithBody> {
-        let body = abridgement.map(encode);
-        let holder = place.holder.as_ref().map(|holder| holder.enlist(place.node_of(member)));
-        let Some(route) = &place.route else {
-            let payload = body.map_or(Payload::Nothing, Payload::Received);
-            return (self.calls).call_holding(member, lane, place.envelope(call), payload, holder);
-        };
-        let (node, place, header) = match route.destination_of(member) {
-            Some((destination, node)) => (node, &destination.place, &destination.header),
-            None => (member, place, &route.header),
-        };
-        let call = Box::new(relocated(call, header.fence.shard));
-        let envelope = place.envelope(Call::Shard(Box::new(header.clone())));
-        let payload = match body {
-            Some(body) => Payload::Received([&encode(&call)[..], &body[..]].concat().into()),
-            None => Payload::Call(call),
-        };
+        let (node, envelope, payload) = place.address(member, call, abridgement.map(encode));
+        let holder = place.holder.as_ref().map(|holder| holder.enlist(node));
         (self.calls).call_holding(node, lane, envelope, payload, holder)
     }
 }

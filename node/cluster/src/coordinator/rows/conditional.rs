@@ -112,6 +112,11 @@ impl Coordinator {
             return Err(error);
         }
         let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
+        // The gates closed after the promises, so a minority may hold the value. The writer of an object repeats a gated
+        // write if the bucket then has versioning.
+        if is_object && result.outcome == ConditionalOutcome::Gated {
+            return Err(ClusterError::Unknown.into());
+        }
         match result.outcome.behind_gate::<NodeRules>(result.gate, is_object) {
             ConditionalOutcome::Written(accepted) => {
                 // A site that loses its quorum authorises requests only with buckets and keys that its replicas know to

@@ -1,4 +1,4 @@
-//! Reads and unconditional writes of rows, as the object store calls them.
+//! Reads of rows, and unconditional writes of internal rows.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub enum ClusterError {
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown")]
     Unknown,
-    /// The bucket's gate is closed. Replicas whose gate is still open may hold the value, but it is never visible if
-    /// the deletion of the bucket succeeds.
+    /// The bucket's gate has rejected the request. Unless it was a client's unconditional write, replicas whose gate is
+    /// still open may hold the value, but it is never visible if the deletion of the bucket succeeds.
     #[error("the bucket is being deleted")]
     Gated,
     /// Too many disks are full. Nothing was acknowledged.
@@ -228,6 +228,8 @@ impl Coordinator {
     }
 
     /// An unconditional write, in one round trip. It uses no stamp later than `until_us`.
+    ///
+    /// It can take effect more than once if it races with another write, so a client's write needs [`Self::write_once`].
     pub async fn write_row(
         &self,
         target: &Target,
@@ -236,15 +238,10 @@ impl Coordinator {
         until_us: u64,
     ) -> Result<Stamp, ClusterError> {
         self.check_clock().await?;
-        let first_stamp = self.first_stamp(&target.address).await;
+        let first_stamp = self.stamp(Stamp::ZERO);
         let place = self.place_at(&target.address);
-        let attempt: Write<Row, NodeRules> = Write::new(
-            self.limits.unconditional_writes,
-            place.sets.clone(),
-            op,
-            content,
-            until_us,
-        );
+        let attempt: Write<Row, NodeRules> =
+            Write::new(WriteMode::Available, place.sets.clone(), op, content, until_us);
         let result = self
             .run(target, place, attempt, first_stamp, Contention::Unlikely)
             .await;

@@ -7,6 +7,7 @@
 
 pub(crate) mod attempt_log;
 mod promises;
+mod put;
 mod repairs;
 
 use std::time::Duration;
@@ -82,6 +83,28 @@ impl Default for KeyOptions<'_> {
     }
 }
 
+impl KeyOptions<'_> {
+    /// A creation stamp above `above`, which is in all attempt logs.
+    async fn creation_stamp(
+        &mut self,
+        coordinator: &Coordinator,
+        target: &KeyTarget,
+        above: Stamp,
+    ) -> Result<Stamp, ClusterError> {
+        match (self.reserved_stamp, self.logs.as_mut()) {
+            (Some(stamp), _) if stamp <= above => Err(ClusterError::NoQuorum),
+            (Some(stamp), Some(logs)) => {
+                let stamps = [stamp];
+                let result = Box::pin(logs.record(coordinator, target, &stamps)).await;
+                result.map(|()| stamp)
+            }
+            (Some(stamp), None) => Ok(stamp),
+            (None, Some(logs)) => logs.next_stamp(coordinator, target, above).await,
+            (None, None) => Ok(coordinator.stamp(above)),
+        }
+    }
+}
+
 /// The result of an operation.
 pub struct KeyResult {
     /// The outcome. It is never `Gated`, `Unknown` or `Unavailable`, because those are converted to errors.
@@ -90,8 +113,6 @@ pub struct KeyResult {
     pub gate: Gate,
     /// The last stamp that the operation used.
     pub stamp: Stamp,
-    /// The stamps of a PUT's abandoned attempts, whose versions should be removed.
-    pub rejected: Vec<Stamp>,
     /// The row that holds the current version and its ballot, if a quorum is known to hold them.
     pub chosen: Option<(RowId, Stamp)>,
 }
@@ -103,7 +124,6 @@ struct Driver<'a> {
     options: KeyOptions<'a>,
     operation: KeyOperation,
     quorum: Quorum<'a>,
-    contention: Contention,
     /// Set if the operation takes priority over writers once they have preempted it.
     hold: Option<&'a Hold<'a>>,
     escalation: Escalation,
@@ -131,7 +151,6 @@ impl Coordinator {
             outcome: Err(error),
             gate: Gate::Open,
             stamp: Stamp::ZERO,
-            rejected: Vec::new(),
             chosen: None,
         };
         if is_write && let Err(error) = self.check_clock().await {
@@ -154,6 +173,9 @@ impl Coordinator {
             false => Spread::Majorities,
         };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
+        if matches!(command, KeyCommand::Put(_) | KeyCommand::PutNull(_)) {
+            return self.run_put(target, command, place, options).await;
+        }
         // A conditional PUT of the null version needs four round trips without interference, so competing ones would
         // preempt each other indefinitely.
         let hold = match matches!(command, KeyCommand::PutNullIf(..)) {
@@ -167,10 +189,6 @@ impl Coordinator {
         let operation = Operation::new(command, place.sets.clone(), options.op, options.until_us);
         let operation = operation.with_clause(options.clause).delegating();
         let driver = Driver {
-            contention: match is_write && contended_row.is_none() {
-                true => Contention::Unlikely,
-                false => Contention::Expected,
-            },
             hold: hold.as_ref(),
             escalation: Escalation::new(is_holding),
             reread,
@@ -224,11 +242,7 @@ fn classify(command: &KeyCommand) -> (bool, Option<RowId>) {
         | KeyCommand::DeleteVersionIf(id, ..)
         | KeyCommand::ChangeLock(id, _)
         | KeyCommand::Amend(id, _) => (true, Some(RowId::Version(*id))),
-        KeyCommand::Get(_)
-        | KeyCommand::GetVersion(..)
-        | KeyCommand::List(_)
-        | KeyCommand::Reconcile
-        | KeyCommand::Retract(_) => (false, None),
+        KeyCommand::Get(_) | KeyCommand::GetVersion(..) | KeyCommand::List(_) | KeyCommand::Reconcile => (false, None),
     }
 }
 
@@ -254,7 +268,6 @@ impl<'a> Driver<'a> {
             // The deadline is strict, because an operation that repairs its key again and again would otherwise
             // postpone it.
             quorum: Quorum::new(coordinator, place).with_strict_deadline(),
-            contention: Contention::Expected,
             hold: None,
             escalation: Escalation::default(),
             promises: PromiseOrder::default(),
@@ -345,7 +358,7 @@ impl<'a> Driver<'a> {
                 .place
                 .holder
                 .as_ref()
-                .map_or(self.contention, |_| Contention::Queued);
+                .map_or(Contention::Expected, |_| Contention::Queued);
             self.coordinator.back_off(retries, contention).await;
         }
         if let Some(command) = &self.reread
@@ -365,17 +378,9 @@ impl<'a> Driver<'a> {
         input: fn(Stamp) -> Input<Object>,
     ) -> Step<Object> {
         let above = above.max(self.stamp);
-        let reserved = self.options.reserved_stamp.filter(|_| is_creation);
-        let stamp = match (reserved, self.options.logs.as_mut().filter(|_| is_creation)) {
-            (Some(stamp), _) if stamp <= above => Err(ClusterError::NoQuorum),
-            (Some(stamp), Some(logs)) => {
-                let stamps = [stamp];
-                let result = Box::pin(logs.record(self.coordinator, self.target, &stamps)).await;
-                result.map(|()| stamp)
-            }
-            (Some(stamp), None) => Ok(stamp),
-            (None, Some(logs)) => logs.next_stamp(self.coordinator, self.target, above).await,
-            (None, None) => Ok(self.coordinator.stamp(above)),
+        let stamp = match is_creation {
+            true => self.options.creation_stamp(self.coordinator, self.target, above).await,
+            false => Ok(self.coordinator.stamp(above)),
         };
         match stamp {
             Ok(stamp) if stamp.time <= self.options.until_us => {
@@ -450,7 +455,6 @@ impl<'a> Driver<'a> {
             outcome,
             gate: result.gate,
             stamp: self.stamp,
-            rejected: self.operation.rejected_attempts().to_vec(),
             chosen: self.operation.chosen(),
         }
     }

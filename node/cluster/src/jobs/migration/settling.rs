@@ -228,7 +228,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             request,
         } = round_request;
         let nodes = match *audience {
-            Audience::All => self.sources.settle_nodes(),
+            Audience::All | Audience::Several(_) => self.sources.settle_nodes(),
             Audience::One(node) => vec![node],
         };
         let place = pass.shard.as_ref().map_or(&self.place, |(_, place)| place);

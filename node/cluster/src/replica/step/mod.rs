@@ -4,6 +4,7 @@
 //! A request carries its sender's fence in its *header* (`docs/design/sharding.md`). See `docs/concepts/glossary.md`
 //! for the terms.
 
+mod reservations;
 mod stored;
 
 pub(super) use stored::Location;
@@ -15,12 +16,14 @@ use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::gate::Gate;
 use trellis_spec::local;
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{self, Accepted, Fetch};
+use trellis_spec::register::{self, Accepted};
 use trellis_spec::replica::{
     self, Adoption, Change, Changes, GateRef, Interruption, Operation, Reply, Request, RowRef, Transaction,
 };
+use trellis_spec::reservation::Effect;
 use trellis_spec::row::{Address, Object, Row, VersionedKey};
 use trellis_spec::shard::{Fence, Header};
+use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{RecordingStore, Replacement};
 use trellis_storage::{Position, Versioned, cold};
 
@@ -52,13 +55,28 @@ pub(super) struct StepRequest<'a> {
 /// A reply, and the log position that must be durable before it is sent.
 type PendingReply = Versioned<Reply<Row, Object>>;
 
+/// What must happen before the step is called again.
+enum Prerequisite {
+    Adoption(Adoption),
+    /// The reservations below this ballot must end.
+    Reservations(Stamp),
+}
+
 impl Replica {
     /// Serves a request, and waits until the state that the reply reports is durable.
     pub(super) async fn serve_step(&self, request: StepRequest<'_>) -> Result<CallReply, ReplicaError> {
-        let Versioned { value, written_at } = self.step(request).await?;
-        self.durable(written_at).await?;
-        if let Some(recorder) = self.recorder() {
-            recorder.record_durable(written_at);
+        let served = self.step(request).await;
+        // The value is visible by now, so the requests that waited for it can share its flush.
+        if let Some(Effect::Writes(stamp)) = request.effect().filter(|_| request.context.is_offer) {
+            self.held_keys.unreserve(stamp);
+        }
+        let Versioned { value, written_at } = served?;
+        // A reservation states only that the row has no higher ballot, which a crash cannot make false.
+        if request.reserved_kind().is_none() {
+            self.durable(written_at).await?;
+            if let Some(recorder) = self.recorder() {
+                recorder.record_durable(written_at);
+            }
         }
         Ok(match value {
             Reply::Row(reply, gate) => CallReply::Row { reply, gate },
@@ -68,52 +86,65 @@ impl Replica {
         })
     }
 
-    /// Serves a read from this node's own coordinator, if that needs no waiting. Otherwise, and for every rejection, it
-    /// returns `None`, and the caller sends an ordinary request. A read changes nothing, so it can be repeated.
-    pub(crate) fn try_read_row(
+    /// Serves a read or a reservation from this node's own coordinator, if that needs no waiting. Otherwise, and for
+    /// every failure, it returns `None`, and the caller sends an ordinary request. Neither changes a row, so both can be
+    /// repeated.
+    pub(crate) fn try_serve_row(
         &self,
         context: RequestContext,
         key: &[u8],
-        gate_key: &[u8],
-        fetch: Fetch,
+        gate_key: Option<&[u8]>,
+        row_request: &register::Request<Row>,
     ) -> Option<(register::Reply<Row>, Gate)> {
         // A trace must contain each request once.
         let is_traced = self.recorder().is_some_and(|recorder| recorder.is_traced(key));
-        if is_traced || self.held_keys.exist() || !self.may_serve_here().now_or_never()? {
+        if is_traced || self.held_keys.has_holds() || !self.may_serve_here().now_or_never()? {
             return None;
         }
-        let read = register::Request::Read(fetch);
         let request = StepRequest {
             context,
             header: None,
             location: Location::Row(key),
-            gate_key: Some(gate_key),
-            operation: Operation::Row(&read),
+            gate_key,
+            operation: Operation::Row(row_request),
         };
         let Some(Ok(ControlFlow::Break(Versioned {
-            value: Reply::Row(reply @ register::Reply::Row { .. }, gate),
+            value: Reply::Row(reply, gate),
             written_at,
         }))) = cold::Attempts::default().run(|| self.transact(&request))
         else {
             return None;
         };
+        if request.reserved_kind().is_some() {
+            return Some((reply, gate));
+        }
         self.durable(written_at).now_or_never()?.ok()?;
-        Some((reply, gate))
+        matches!(reply, register::Reply::Row { .. }).then_some((reply, gate))
     }
 
     /// Runs the step until it serves or rejects the request. Its changes are then visible, but may not be durable.
     pub(super) async fn step(&self, request: StepRequest<'_>) -> Result<PendingReply, ReplicaError> {
-        for _ in 0..=ADOPTIONS_MAX {
+        let mut adoptions = 0;
+        while adoptions <= ADOPTIONS_MAX {
             if !request.operation.is_read() {
                 self.cells.ready().await?;
             }
-            let adoption = match self.serve_read(|| self.transact(&request)).await? {
+            let prerequisite = match self.serve_read(|| self.transact(&request)).await? {
                 ControlFlow::Break(reply) => return Ok(reply),
-                ControlFlow::Continue(adoption) => adoption,
+                ControlFlow::Continue(prerequisite) => prerequisite,
             };
-            Box::pin(self.adopt(&request, adoption)).await?;
+            adoptions += usize::from(matches!(prerequisite, Prerequisite::Adoption(_)));
+            Box::pin(self.fulfil(&request, prerequisite)).await?;
         }
         Err(ReplicaError::Declined)
+    }
+
+    async fn fulfil(&self, request: &StepRequest<'_>, prerequisite: Prerequisite) -> Result<(), ReplicaError> {
+        match prerequisite {
+            Prerequisite::Adoption(adoption) => self.adopt(request, adoption).await?,
+            Prerequisite::Reservations(ballot) => self.held_keys.await_reservations(&request.hold_key(), ballot).await,
+        }
+        Ok(())
     }
 
     /// Stores state that a request carries. The next call of the step loads it, so the reply waits until it is durable.
@@ -136,12 +167,15 @@ impl Replica {
     }
 
     /// One call of the step, under the partition's lock.
-    fn transact(&self, request: &StepRequest<'_>) -> Result<ControlFlow<PendingReply, Adoption>, ReplicaError> {
+    fn transact(&self, request: &StepRequest<'_>) -> Result<ControlFlow<PendingReply, Prerequisite>, ReplicaError> {
         let partition = request.context.partition;
         let lock = match request.operation.is_read() {
             true => Lock::Shared(self.cells.lock_shared(partition)),
             false => Lock::Exclusive(self.cells.lock(partition)),
         };
+        if let Some(ballot) = self.blocked_ballot(request) {
+            return Ok(ControlFlow::Continue(Prerequisite::Reservations(ballot)));
+        }
         // The view is read under the lock, so a pull under a newer view waits for this change and cannot miss it.
         let snapshot = self.layouts.now();
         let step_request = Request {
@@ -169,7 +203,7 @@ impl Replica {
         });
         let served = match outcome {
             Ok(served) => served,
-            Err(Interruption::Adopt(adoption)) => return Ok(ControlFlow::Continue(adoption)),
+            Err(Interruption::Adopt(adoption)) => return Ok(ControlFlow::Continue(Prerequisite::Adoption(adoption))),
             Err(Interruption::Reject(rejection)) => return Err(ReplicaError::of(rejection, stored.failure.take())),
         };
         if let Some(transaction) = served.transaction {
@@ -188,12 +222,15 @@ impl Replica {
                 (record.iter_mut()).for_each(|record| record.set(Replacement::Replaced(position.0)));
                 written_at = written_at.max(position);
                 if let Some((row, has_body)) = corrupt_row {
-                    writer.clean_up_corrupt(epoch, &keys.row(row), has_body)?;
+                    // The row has changed, so the reply must not name a cause that shows that nothing was stored.
+                    let cleanup = writer.clean_up_corrupt(epoch, &keys.row(row), has_body);
+                    cleanup.map_err(|_| ReplicaError::Declined)?;
                     self.repairs.report_loss(&[partition]);
                 }
             }
         }
-        let value = served.reply;
+        let mut value = served.reply;
+        self.reserve(request, &mut value)?;
         Ok(ControlFlow::Break(Versioned { value, written_at }))
     }
 

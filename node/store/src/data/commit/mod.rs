@@ -19,9 +19,9 @@ use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::object::{Etag, ObjectKey};
 use trellis_s3api::reads::SessionToken;
 use trellis_spec::local::Token;
-use trellis_spec::register::{Accepted, Content, OpId, WriteMode};
+use trellis_spec::register::{Accepted, Content, OpId};
 use trellis_spec::row::{Address, Condition, Guard, Match, ObjectChange, Row, Swap};
-use trellis_spec::stamp::{Incarnation, Stamp};
+use trellis_spec::stamp::Stamp;
 use trellis_spec::version::VersionId;
 use trellis_spec::version::lock::Lock;
 
@@ -31,8 +31,8 @@ use crate::common::cause::Trigger;
 use crate::common::index::BucketIndex;
 use crate::common::session::client_token;
 use crate::common::support::require_writable;
-use crate::data::versions::Versions;
 use crate::data::versions::convert::client_id;
+use crate::data::versions::{GATE_ATTEMPTS, Versions};
 use crate::encryption::etags::EtagKeys;
 use crate::encryption::intents::Permit;
 use crate::encryption::keyring::EncryptionKeys;
@@ -68,8 +68,8 @@ pub(crate) enum CommitMode<'a> {
         until_us: u64,
     },
     /// Under the stamp that a CompleteMultipartUpload request chose when it *claimed* the upload, by recording itself
-    /// in the upload's row. `first_stamp` is the stamp of the request's first claim.
-    Claimed { stamp: Stamp, first_stamp: Stamp },
+    /// in the upload's row. The commit is [rejected](CommitResult::Rejected) if it needs another stamp.
+    Claimed(Stamp),
     /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
     /// it. With a `hold`, replicas delay the row's other writers in favour of this commit.
     Replace { current: OpId, hold: Option<&'a Hold<'a>> },
@@ -89,10 +89,10 @@ pub(crate) enum CommitResult {
         /// The client's session token for the change.
         token: SessionToken,
     },
-    /// The condition failed on an object with this ETag, or on a missing object.
+    /// Nothing was written. If the commit has a condition, it failed on an object with this ETag, or on a missing object.
     Rejected(Option<Etag>),
-    /// The gates rejected the write, because versioning has been enabled. A commit that adds a version never has this
-    /// result.
+    /// The gates rejected the write, because versioning has been enabled. No replica holds the value. A commit that adds
+    /// a version never has this result.
     Versioned,
 }
 
@@ -146,21 +146,13 @@ impl Committer {
             false => Lock::default(),
         };
         let permit = self.permit(bucket, key, &content, &mode).await?;
-        let incarnation = self.coordinator.incarnation();
-        let first_stamp = match mode {
-            CommitMode::Request { .. } => {
-                self.coordinator.record_client_operation();
-                self.coordinator.stamp(Stamp::ZERO)
-            }
+        match mode {
+            CommitMode::Request { .. } => self.coordinator.record_client_operation(),
             // The stamp is far ahead of this node's clock, and later than the permit for the encryption key allows.
-            CommitMode::Claimed { stamp, .. } if permit.until_us < stamp.time => return Err(StoreError::SlowDown),
-            CommitMode::Claimed { first_stamp, .. } => first_stamp,
-            CommitMode::Version(_) if trigger.cause.is_from_client() => {
-                self.coordinator.record_client_operation();
-                Stamp::ZERO
-            }
-            CommitMode::Replace { .. } | CommitMode::Version(_) => Stamp::ZERO,
-        };
+            CommitMode::Claimed(stamp) if permit.until_us < stamp.time => return Err(StoreError::SlowDown),
+            CommitMode::Version(_) if trigger.cause.is_from_client() => self.coordinator.record_client_operation(),
+            CommitMode::Claimed(_) | CommitMode::Replace { .. } | CommitMode::Version(_) => {}
+        }
         let mut event = self.notifier.record(bucket, key, op, &content, trigger).await?;
         let row_write = |content| RowWrite {
             bucket,
@@ -170,17 +162,10 @@ impl Committer {
         };
         let decision = match mode {
             CommitMode::Request { condition, .. } => {
-                self.write_request(
-                    &row_write(content),
-                    condition,
-                    permit.until_us,
-                    (incarnation, first_stamp),
-                )
-                .await
+                self.write_request(&row_write(content), condition, permit.until_us)
+                    .await
             }
-            CommitMode::Claimed { stamp, .. } => {
-                Box::pin(self.write_claimed(&row_write(content), stamp, first_stamp)).await
-            }
+            CommitMode::Claimed(stamp) => Box::pin(self.write_claimed(&row_write(content), stamp)).await,
             CommitMode::Replace { current, hold } => {
                 let swap_result = self
                     .swap(&row_write(content), Guard::WrittenBy(current), permit.until_us, hold)
@@ -224,7 +209,7 @@ impl Committer {
     ) -> Result<Permit, StoreError> {
         let until_us = match mode {
             CommitMode::Request { until_us, .. } | CommitMode::Version(VersionMode { until_us, .. }) => *until_us,
-            CommitMode::Claimed { stamp, .. } => stamp.time,
+            CommitMode::Claimed(stamp) => stamp.time,
             // A replacement encrypts nothing new.
             CommitMode::Replace { .. } => return Ok(Permit::without_intent(u64::MAX)),
         };
@@ -267,21 +252,18 @@ impl Committer {
     }
 
     /// Writes the row for a client's request. If a closed gate rejects the write and the bucket turns out to be active,
-    /// retries it. `incarnation` identifies the coordinator's source of stamps at the start of the commit, and no
-    /// attempt has a stamp below `first_stamp`.
+    /// retries it, which is safe because no replica holds the value of a gated write.
     async fn write_request(
         &self,
         write: &RowWrite<'_>,
         precondition: &WriteCondition,
         until_us: u64,
-        (incarnation, first_stamp): (Incarnation, Stamp),
     ) -> Result<Decision, StoreError> {
-        const GATE_ATTEMPTS: usize = 3;
-        for attempt in 0..GATE_ATTEMPTS {
+        for _ in 0..GATE_ATTEMPTS {
             let result = if precondition.is_none() {
                 let proposal = self
                     .coordinator
-                    .write_row(&write.target, write.op, write.content.clone(), until_us);
+                    .write_once(&write.target, write.op, write.content.clone(), until_us);
                 proposal.await.map(|stamp| self.finish_write(write, stamp, None))
             } else {
                 let guard = Guard::Object(stored_condition(&self.etags, precondition));
@@ -289,58 +271,39 @@ impl Committer {
             };
             match result {
                 Ok(decision) => return Ok(decision),
-                Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
-                    // The stamps of the new incarnation may be lower than `first_stamp`.
-                    BucketStatus::Deleted if self.coordinator.incarnation() != incarnation => {
-                        return Err(StoreError::OutcomeUnknown);
-                    }
-                    BucketStatus::Deleted => {
-                        return Err(self
-                            .buckets
-                            .deleted_write_error(write.bucket, &write.target, first_stamp)
-                            .await);
-                    }
-                    BucketStatus::Active if self.buckets.versioning(write.bucket).await?.is_some() => {
-                        return Ok((CommitResult::Versioned, None));
-                    }
-                    // The conditional write may have reached some replicas, so its condition is not evaluated again.
-                    BucketStatus::Active if !precondition.is_none() => return Err(StoreError::ConditionalConflict),
-                    BucketStatus::Active if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {
-                        return Err(StoreError::OutcomeUnknown);
-                    }
-                    BucketStatus::Active if self.coordinator.incarnation() != incarnation => {
-                        return Err(StoreError::OutcomeUnknown);
-                    }
-                    BucketStatus::Active => {}
-                },
-                Err(ClusterError::Unknown) if !precondition.is_none() => return Err(StoreError::ConditionalConflict),
-                // An earlier attempt may have left the value on a minority.
-                Err(_) if attempt > 0 => return Err(StoreError::OutcomeUnknown),
+                Err(ClusterError::Gated) if self.is_gated_by_versioning(write.bucket).await? => {
+                    return Ok((CommitResult::Versioned, None));
+                }
+                Err(ClusterError::Gated | ClusterError::Unknown) if !precondition.is_none() => {
+                    return Err(StoreError::ConditionalConflict);
+                }
+                Err(ClusterError::Gated) => {}
                 Err(error) => return Err(write_failed(error)),
             }
         }
-        Err(StoreError::OutcomeUnknown)
+        Err(StoreError::SlowDown)
     }
 
-    async fn write_claimed(
-        &self,
-        write: &RowWrite<'_>,
-        stamp: Stamp,
-        first_stamp: Stamp,
-    ) -> Result<Decision, StoreError> {
+    async fn write_claimed(&self, write: &RowWrite<'_>, stamp: Stamp) -> Result<Decision, StoreError> {
         let proposal = self
             .coordinator
-            .write_row_under(&write.target, write.op, write.content.clone(), stamp);
+            .write_once_under(&write.target, write.op, write.content.clone(), stamp);
         match proposal.await {
-            Ok(stamp) => Ok(self.finish_write(write, stamp, None)),
-            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
-                BucketStatus::Deleted => Err(self
-                    .buckets
-                    .deleted_write_error(write.bucket, &write.target, first_stamp)
-                    .await),
-                BucketStatus::Active => Err(StoreError::OutcomeUnknown),
-            },
+            Ok(true) => Ok(self.finish_write(write, stamp, None)),
+            Err(ClusterError::Gated) if self.is_gated_by_versioning(write.bucket).await? => {
+                Ok((CommitResult::Versioned, None))
+            }
+            Ok(false) | Err(ClusterError::Gated) => Ok((CommitResult::Rejected(None), None)),
             Err(error) => Err(write_failed(error)),
+        }
+    }
+
+    /// After gates have rejected a write, returns whether the bucket now has versioning. Fails if it has been deleted.
+    #[boxed]
+    async fn is_gated_by_versioning<'a>(&'a self, bucket: &'a BucketInfo) -> Result<bool, StoreError> {
+        match self.buckets.resolve_closed_gate(bucket).await? {
+            BucketStatus::Deleted => Err(self.buckets.deleted_error(bucket).await),
+            BucketStatus::Active => Ok(self.buckets.versioning(bucket).await?.is_some()),
         }
     }
 

@@ -4,7 +4,6 @@
 //! attempts are listed in an [attempt log](trellis_spec::version::attempts), a row that keeps the object's blocks from
 //! being collected.
 
-use futures_util::future::join_all;
 use trellis_cluster::{AttemptLogs, ClusterError, KeyCommand, KeyOptions, KeyOutcome, KeyTarget, LogUse};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -143,14 +142,7 @@ impl Committer {
                 reserved_stamp: mode.reserved_stamp,
                 ..KeyOptions::default()
             };
-            let mut result = self.coordinator.run_key(&target, command, options).await;
-            if result.outcome == Err(ClusterError::Gated) && mode.condition.is_none() && !is_null {
-                result.rejected.push(result.stamp);
-            }
-            let has_replies = is_reserved || matches!(result.outcome, Ok(_) | Err(ClusterError::Gated));
-            if !result.rejected.is_empty() && has_replies {
-                Box::pin(self.retract(&target, &result.rejected)).await;
-            }
+            let result = self.coordinator.run_key(&target, command, options).await;
             match result.outcome {
                 Ok(KeyOutcome::Written(stamp)) => {
                     let token = match result.chosen {
@@ -176,20 +168,19 @@ impl Committer {
                     BucketStatus::Deleted => return Err(self.buckets.closed_gate_error(bucket).await),
                     // The conditional write may have reached some replicas, so its condition is not evaluated again.
                     BucketStatus::Active if mode.condition.is_some() => return Err(StoreError::ConditionalConflict),
+                    // No replica holds the version of an unconditional write that a gate has rejected.
                     BucketStatus::Active => {}
                 },
                 Err(ClusterError::Unknown) if mode.condition.is_some() => {
                     return Err(StoreError::ConditionalConflict);
                 }
-                // An earlier attempt may have left a version on a minority.
-                Err(_) if attempt > 0 => return Err(StoreError::OutcomeUnknown),
                 Err(ClusterError::NoQuorum) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
                     return Err(StoreError::NoSuchVersion);
                 }
                 Err(error) => return Err(write_failed(error)),
             }
         }
-        Err(StoreError::OutcomeUnknown)
+        Err(StoreError::SlowDown)
     }
 
     /// Returns `suspended`, unless the key's null version is locked. Versioning cannot be suspended under Object Lock,
@@ -212,14 +203,5 @@ impl Committer {
         self.buckets.restore_object_lock(bucket_id(bucket)).await?;
         let state = self.buckets.versioning_uncached(bucket).await?;
         state.filter(|state| !state.is_suspended()).ok_or(StoreError::SlowDown)
-    }
-
-    /// Discards rejected attempts before the client gets its response, so that its next listing does not find them.
-    async fn retract(&self, target: &KeyTarget, attempts: &[Stamp]) {
-        let retract = |stamp: &Stamp| {
-            self.coordinator
-                .run_key(target, KeyCommand::Retract(*stamp), KeyOptions::default())
-        };
-        join_all(attempts.iter().map(retract)).await;
     }
 }

@@ -4,20 +4,22 @@
 //! A change that has checked the lock can still be in flight when a lock is placed. A request that observes an
 //! annotation under a newer lock therefore *seals* it: it stores the same value under a new operation ID, which makes
 //! the compare-and-swap of such a change fail.
+//!
+//! A change is never applied twice. If its compare-and-swap has an unknown outcome, it determines its [`Fate`] first.
 
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use trellis_cluster::{ClusterError, Swapped, Target};
+use trellis_cluster::{ClusterError, Contention, Swapped, Target};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::annotations::{ANNOTATIONS_MAX, AnnotationName, AnnotationScan};
-use trellis_spec::register::{Accepted, Content, Fetch, OpId, WriteMode};
+use trellis_spec::register::{Accepted, Content, Fetch, OpId, SettleOutcome};
 use trellis_spec::row::{Address, Object, Row, Swap, VersionId};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Version;
-use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock};
+use trellis_spec::version::annotation::{Fate, Protection, Verdict, guard, rereads_lock};
 use trellis_spec::version::lock::Bypass;
 
 use super::Objects;
@@ -171,51 +173,30 @@ impl Objects {
     pub(super) async fn change_annotation<'a>(
         &'a self,
         change: &'a AnnotationChange<'a>,
-        current_row: Option<Accepted<Row>>,
+        mut current_row: Option<Accepted<Row>>,
         content: &'a Content<Row>,
         until_us: u64,
-    ) -> Result<Option<Stamp>, StoreError> {
-        let mut is_uncertain = false;
-        match self
-            .retry_change(change, current_row, content, until_us, &mut is_uncertain)
-            .await
-        {
-            // Once an attempt may have taken effect, no error may suggest that nothing was written.
-            Err(_) if is_uncertain => Err(StoreError::OutcomeUnknown),
-            result => result,
-        }
-    }
-
-    async fn retry_change(
-        &self,
-        change: &AnnotationChange<'_>,
-        mut current_row: Option<Accepted<Row>>,
-        content: &Content<Row>,
-        until_us: u64,
-        is_uncertain: &mut bool,
     ) -> Result<Option<Stamp>, StoreError> {
         let (target, deadline) = (change.rows.target(change.name), self.retry_deadline());
         let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let row_lock = self.annotation_locks.lock(&target.address.key);
         let _row_lock = (self.coordinator.env.timeout(limit, row_lock).await).map_err(|_| StoreError::SlowDown)?;
         let new_version = content.live().and_then(Row::annotation).map(|row| row.text.version);
-        let may_repeat_write = self.coordinator.limits.unconditional_writes == WriteMode::Available;
         loop {
             let stored_version = current_row.as_ref().and_then(text_in).map(|text| text.version);
             if stored_version == new_version {
-                return Ok(current_row.filter(|_| *is_uncertain).map(|row| row.ballot));
-            }
-            if *is_uncertain && !may_repeat_write {
-                return Err(StoreError::OutcomeUnknown);
+                return Ok(None);
             }
             self.check_deadline(deadline)?;
-            let replaced_op = current_row.filter(|_| stored_version.is_some()).map(|row| row.op);
+            let replaced_op = current_row.as_ref().and_then(|row| text_in(row).and(Some(row.op)));
             let op = change.rows.protection.label(self.coordinator.fresh_op());
             let checked_swap = async {
                 Box::pin(self.check_change(change, replaced_op)).await?;
                 let (guard, content) = (guard::<NodeRules>(replaced_op), content.clone());
                 Ok::<_, ChangeError>(Swap { guard, content })
             };
+            let started = self.coordinator.stamp(Stamp::ZERO);
+            let started_ms = self.coordinator.due_ms();
             match self
                 .coordinator
                 .swap_row_when(&target, op, until_us, checked_swap)
@@ -228,12 +209,56 @@ impl Objects {
                         self.seal_annotation(&target, op, protection).await?;
                     }
                 }
-                Err(ChangeError::Cluster(ClusterError::Unknown)) => *is_uncertain = true,
+                Err(ChangeError::Cluster(ClusterError::Unknown)) => {
+                    let settled = self.settle_change(&target, started, deadline).await?;
+                    match Fate::of::<NodeRules>(content, current_row.as_ref(), started, &settled) {
+                        Fate::Applied => return Ok(Some(settled.ballot)),
+                        Fate::Void => {}
+                        Fate::Superseded if self.was_unprotected(change, started_ms).await => return Ok(Some(started)),
+                        Fate::Superseded | Fate::Unknown => return Err(StoreError::OutcomeUnknown),
+                    }
+                }
                 Err(ChangeError::Cluster(error)) => return Err(write_failed(error)),
                 Err(ChangeError::Store(error)) => return Err(error),
             }
             current_row = self.annotation_row(&target, Fetch::Metadata).await?;
         }
+    }
+
+    /// Settles the row after a change with an unknown outcome, and returns its value. A majority has promised each
+    /// ballot under which the change was proposed, so the value is settled above all of them.
+    #[boxed]
+    async fn settle_change<'a>(
+        &'a self,
+        target: &'a Target,
+        started: Stamp,
+        deadline: Duration,
+    ) -> Result<Accepted<Row>, StoreError> {
+        // The stamps of a new incarnation may be lower than `started`.
+        if self.coordinator.incarnation() != started.by || self.check_deadline(deadline).is_err() {
+            return Err(StoreError::OutcomeUnknown);
+        }
+        let place = self.coordinator.place_at(&target.address);
+        let settling = self
+            .coordinator
+            .settle(place, &target.address.key, started, Contention::Expected);
+        match settling.await {
+            SettleOutcome::Settled(row) => Ok(row),
+            SettleOutcome::Gated | SettleOutcome::NoQuorum => Err(StoreError::OutcomeUnknown),
+        }
+    }
+
+    /// Whether any client could have replaced the annotation since `since_ms`. Under a lock, only one of two changes can
+    /// have succeeded.
+    #[boxed]
+    async fn was_unprotected<'a>(&'a self, change: &'a AnnotationChange<'a>, since_ms: u64) -> bool {
+        let Ok(protections) = self.reread_protections(change).await else {
+            return false;
+        };
+        let earliest_ms = since_ms.saturating_sub(self.coordinator.limits.clock_skew_max_ms);
+        // Only the request's own version, which is the first, has been read before.
+        let earlier = std::iter::once(&change.rows.protection).chain(protections.iter().skip(1));
+        (earlier.zip(&protections)).all(|(earlier, later)| earlier.was_unlocked::<NodeRules>(*later, earliest_ms))
     }
 
     /// If the change replaces an existing annotation, checks the version's lock. Otherwise, checks the limit on the
@@ -262,8 +287,8 @@ impl Objects {
         Ok(())
     }
 
-    /// Reads again all versions that hold the object. A retried PUT can leave an extra version of the same object,
-    /// which shares its annotations.
+    /// Reads again all versions that hold the object. A PUT through a node of version 0.5.0 can have left an extra
+    /// version of the same object, which shares its annotations.
     async fn reread_protections(&self, change: &AnnotationChange<'_>) -> Result<Vec<Protection>, StoreError> {
         let ObjectRef { bucket, key, .. } = change.version;
         let other_versions = async {

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{try_join, try_join_all};
 use tokio::sync::oneshot;
@@ -31,7 +32,6 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{
     Address, Body, Completion, Manifest, NeededBy, Object, Swap, Upload, UploadId as RowUploadId, UploadState,
 };
-use trellis_spec::stamp::Stamp;
 use trellis_spec::upload::{CompletionStep, FenceOutcome};
 use trellis_spec::version::VersionId;
 use trellis_spec::version::lock::Lock;
@@ -92,6 +92,8 @@ enum ClaimError {
 enum CompletionError {
     /// The condition failed on an object with this ETag, or on a missing object.
     Rejected(Option<Etag>),
+    /// The replicas have rejected the claim's stamp, or a gate has rejected the write. None of them holds the object.
+    Unwritten,
     /// The object may have been written, or may still appear later.
     Failed(StoreError),
 }
@@ -141,6 +143,7 @@ impl Uploads {
         condition: &WriteCondition,
     ) -> Result<Written, StoreError> {
         let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let claimed_at = self.coordinator.env.clock.monotonic();
         // The steps are boxed because their states together would fill a large part of the stack.
         let CompletedObject {
             object,
@@ -148,7 +151,9 @@ impl Uploads {
             version,
             token,
         } = match Box::pin(self.claim(bucket, key, id, request)).await {
-            Ok(plan) => Box::pin(self.write_completed(request.origin, bucket, key, plan, condition)).await,
+            Ok(plan) => {
+                Box::pin(self.write_completed(request.origin, (bucket, key), plan, claimed_at, condition)).await
+            }
             Err(ClaimError::Completed(completion)) => self.repeat_result(bucket, key, completion).await,
             // The claim failed, so no object was proposed.
             Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
@@ -268,7 +273,7 @@ impl Uploads {
         let (mut object, pages) = self.assemble((key, &row), &upload, parts, request).await?;
         import::inherit(&upload.row.headers, &mut object);
         import::apply(&self.committer.versions, bucket, key, &mut object).await?;
-        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload).await;
+        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, None).await;
         let completion = Completion {
             op: self.coordinator.fresh_op(),
             asked: self.request_digest(&upload, request.completion),
@@ -301,7 +306,7 @@ impl Uploads {
             }
             return Err(StoreError::SlowDown);
         }
-        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload).await;
+        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, None).await;
         let completion = Completion {
             stamp,
             until,
@@ -329,37 +334,22 @@ impl Uploads {
         Ok(found.iter().all(|page| page.live().is_some()))
     }
 
-    /// Returns a unique [stamp](trellis_spec::stamp) (the ballot under which the object will be written) for a claim,
-    /// and the claim's deadline.
-    async fn claim_stamp(&self, (bucket, key): (&BucketInfo, &ObjectKey), upload: &mut StoredUpload) -> (Stamp, u64) {
-        let above = upload.row.last_claim::<NodeRules>();
-        let row = BucketIndex::of(bucket).object(key).address;
-        let above = match self.coordinator.deadline_extension_us(&row).await {
-            0 => above,
-            extension_us => above.max(Stamp::new(self.coordinator.latest_us().saturating_add(extension_us), 0)),
-        };
-        let valid_us = self.coordinator.limits.completion_valid_ms.saturating_mul(1000);
-        let stamp = self.coordinator.stamp(above);
-        (stamp, upload.row.extend_deadline::<NodeRules>(stamp, valid_us))
-    }
-
     /// Writes the object, and records that in the upload's row before the client gets a response. Each claim has a
     /// unique stamp, so a coordinator whose claim was taken over can neither acknowledge nor overwrite anything.
+    ///
+    /// `claimed_at` is the monotonic time at which the claim started.
     async fn write_completed(
         &self,
         origin: &Origin,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
+        (bucket, key): (&BucketInfo, &ObjectKey),
         mut plan: Plan,
+        mut claimed_at: Duration,
         condition: &WriteCondition,
     ) -> Result<CompletedObject, StoreError> {
-        const ATTEMPTS: usize = 3;
-        let first_stamp = plan.completion.stamp;
-        for attempt in 0..ATTEMPTS {
-            match self
-                .write_and_record(origin, bucket, key, &plan, first_stamp, condition)
-                .await
-            {
+        let clock = &self.coordinator.env.clock;
+        let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        loop {
+            match self.write_and_record(origin, bucket, key, &plan, condition).await {
                 Ok((version, token)) => {
                     let (object, pages) = (plan.completion.object, plan.pages);
                     return Ok(CompletedObject {
@@ -369,18 +359,15 @@ impl Uploads {
                         token,
                     });
                 }
-                // The row may hold a newer value. Retry under a later stamp to replace it, as a PUT would.
-                Err(CompletionError::Failed(StoreError::OutcomeUnknown)) if condition.is_none() => {
-                    plan = self
-                        .renew_claim(bucket, key, plan)
-                        .await
-                        .map_err(|_| StoreError::OutcomeUnknown)?;
+                // No replica has ever held the object, so it can be written under a later stamp, as by a PUT. After
+                // any other failure, a second write could take effect in addition to the first.
+                Err(CompletionError::Unwritten) if clock.monotonic() < deadline => {
+                    let elapsed = clock.monotonic().saturating_sub(claimed_at);
+                    claimed_at += elapsed;
+                    plan = self.renew_claim(bucket, key, plan, elapsed).await?;
                 }
-                // If the bucket was deleted, all attempts have failed. Other errors describe only the last attempt.
-                Err(CompletionError::Failed(error)) if attempt == 0 || error == StoreError::NoSuchBucket => {
-                    return Err(error);
-                }
-                Err(CompletionError::Failed(_)) => return Err(StoreError::OutcomeUnknown),
+                Err(CompletionError::Unwritten) => return Err(StoreError::SlowDown),
+                Err(CompletionError::Failed(error)) => return Err(error),
                 Err(CompletionError::Rejected(current)) => {
                     if plan.reopens {
                         self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
@@ -391,7 +378,6 @@ impl Uploads {
                 }
             }
         }
-        Err(StoreError::OutcomeUnknown)
     }
 
     async fn write_and_record(
@@ -400,7 +386,6 @@ impl Uploads {
         bucket: &BucketInfo,
         key: &ObjectKey,
         plan: &Plan,
-        first_stamp: Stamp,
         condition: &WriteCondition,
     ) -> Result<(Option<VersionId>, SessionToken), CompletionError> {
         let (upload, completion) = (&plan.upload, &plan.completion);
@@ -408,13 +393,13 @@ impl Uploads {
         let write_object = async {
             let result = match upload.row.is_versioned() {
                 true => Box::pin(self.add_completed_version(origin, bucket, key, completion, condition)).await?,
-                false => {
-                    self.write_claimed(origin, bucket, key, completion, first_stamp, condition)
-                        .await?
-                }
+                false => self.write_claimed(origin, bucket, key, completion, condition).await?,
             };
             match result {
                 CommitResult::Done { version, token, .. } => written = (version, token),
+                CommitResult::Rejected(_) | CommitResult::Versioned if condition.is_none() => {
+                    return Err(CompletionError::Unwritten);
+                }
                 CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
                 CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
             }
@@ -433,9 +418,16 @@ impl Uploads {
     }
 
     /// Renews the claim with a later stamp, if this request still holds it.
-    async fn renew_claim(&self, bucket: &BucketInfo, key: &ObjectKey, mut plan: Plan) -> Result<Plan, StoreError> {
+    async fn renew_claim(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        mut plan: Plan,
+        lost_attempt: Duration,
+    ) -> Result<Plan, StoreError> {
         self.mark_if_versioned(bucket, &mut plan.upload).await?;
-        (plan.completion.stamp, plan.completion.until) = self.claim_stamp((bucket, key), &mut plan.upload).await;
+        let renewal = self.claim_stamp((bucket, key), &mut plan.upload, Some(lost_attempt));
+        (plan.completion.stamp, plan.completion.until) = renewal.await;
         let (op, state) = (
             self.coordinator.fresh_op(),
             UploadState::Completing(plan.completion.clone()),
@@ -452,7 +444,6 @@ impl Uploads {
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: &Completion,
-        first_stamp: Stamp,
         condition: &WriteCondition,
     ) -> Result<CommitResult, StoreError> {
         let (stamp, until_us) = (completion.stamp, completion.until);
@@ -463,7 +454,7 @@ impl Uploads {
             content: Content::Value(object_row(completion.object.clone())),
             trigger: ChangeCause::CompleteUpload.by(origin),
             mode: match condition.is_none() {
-                true => CommitMode::Claimed { stamp, first_stamp },
+                true => CommitMode::Claimed(stamp),
                 false => CommitMode::Request { condition, until_us },
             },
         };

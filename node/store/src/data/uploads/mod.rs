@@ -4,6 +4,7 @@
 //! of a part is a separate immutable row in the upload's own partition. [`trellis_spec::upload`] makes the decisions.
 
 pub mod assembly;
+mod claim_stamp;
 pub(crate) mod complete;
 mod part;
 mod versioned;

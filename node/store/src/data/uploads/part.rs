@@ -120,7 +120,7 @@ impl Uploads {
             }
         };
         self.coordinator
-            .write_row(&target, op, content, owner.until_us)
+            .write_once(&target, op, content, owner.until_us)
             .await
             .map_err(write_failed)?;
         Ok(info)

@@ -42,7 +42,7 @@ impl Uploads {
         condition: &WriteCondition,
     ) -> Result<CommitResult, StoreError> {
         let object = completion.object.version;
-        // A completion can leave several versions, and `versions_of_object` relies on none being older than the object.
+        // `versions_of_object` relies on no version being older than its object.
         let skew_ms = self.coordinator.limits.clock_skew_max_ms;
         let earliest_ms = completion.object.modified_ms.saturating_sub(skew_ms);
         let reserved_stamp = take_reserved_stamp().filter(|stamp| stamp.time / 1000 >= earliest_ms);

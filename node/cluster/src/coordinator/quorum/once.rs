@@ -1,0 +1,335 @@
+//! The part of driving a [`Once`](trellis_spec::register::Once) that rows and versioned keys share.
+//!
+//! The state machine may take a second stamp only if no replica has held its value. It relies on this module to tell a
+//! reply which proves that from one which does not.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+
+use trellis_env::seeded::NodeRules;
+use trellis_link::Lane;
+use trellis_spec::gate::Gate;
+use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::register::{Audience, Reply, Request, Route, Value, rejection_counts};
+use trellis_spec::reservation::{Effect, probe_call, reply_from_probe};
+use trellis_spec::row::{Row, RowKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::Response;
+
+use super::driver::{Quorum, Timeout};
+use super::replies::RoundReply;
+use super::reservation::Reservation;
+use super::retry::{Contention, Retries};
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::{Place, Subject};
+use crate::coordinator::routing::route::is_redirection;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::fencing::RequestContext;
+use crate::replica::{OFFER, ReplyWithBody};
+
+/// An input for the state machine of a write.
+pub(in crate::coordinator) enum OnceEvent {
+    /// A replica has agreed to the request of this round, or has rejected it without ever having applied it.
+    Reply(u32, NodeId, CallReply),
+    /// A replica could not serve the request, and has not applied it.
+    Declined(u32, NodeId),
+    /// A replica will not agree to the request, but may have applied it.
+    Inconclusive(u32, NodeId),
+    Route(Route),
+    View(ReplicaSets),
+    Timeout(Timeout),
+}
+
+/// The replicas of one write, and its reservations on them. Dropping it releases the reservations.
+pub(in crate::coordinator) struct OnceQuorum<'a> {
+    coordinator: &'a Coordinator,
+    quorum: Quorum<'a>,
+    /// The route that the state machine has.
+    route: Route,
+    retries: Retries,
+    /// The latest round under the current stamp, or zero.
+    round: u32,
+    /// Whether a replica has rejected that round because of a newer ballot.
+    is_preempted: bool,
+    /// Whether any replica was asked to reserve the current stamp.
+    has_reserved: bool,
+    /// The reservations of the current stamp whose replicas have not been sent the value.
+    reservations: Vec<Reservation>,
+    /// The events that the last straggler timeout has produced.
+    events: VecDeque<OnceEvent>,
+}
+
+impl<'a> OnceQuorum<'a> {
+    pub(in crate::coordinator) fn new(coordinator: &'a Coordinator, place: Place) -> Self {
+        let route = coordinator.route_of_write(&place);
+        let mut quorum = Quorum::new(coordinator, place);
+        // The state machine sees every rejection, and decides by itself when a round has failed.
+        quorum.retries_rejections = true;
+        OnceQuorum {
+            coordinator,
+            quorum,
+            route,
+            retries: Retries::new(coordinator.env.clock.monotonic()),
+            round: 0,
+            is_preempted: false,
+            has_reserved: false,
+            reservations: Vec::new(),
+            events: VecDeque::new(),
+        }
+    }
+
+    pub(in crate::coordinator) fn place(&self) -> &Place {
+        &self.quorum.place
+    }
+
+    pub(in crate::coordinator) fn route(&self) -> &Route {
+        &self.route
+    }
+
+    /// Determines the route again, and returns it if it has changed.
+    pub(in crate::coordinator) fn refresh_route(&mut self) -> Option<Route> {
+        let route = self.coordinator.route_of_write(&self.quorum.place);
+        (route != self.route).then(|| {
+            self.route.clone_from(&route);
+            route
+        })
+    }
+
+    /// Serves a reservation for a row at this node's replica, if that needs no waiting. Otherwise, the caller must
+    /// [send](Self::send) it.
+    pub(in crate::coordinator) fn try_own_reservation(
+        &mut self,
+        row: Subject<'_>,
+        round: u32,
+        audience: Audience,
+        request: &Request<Row>,
+    ) -> Option<Reply<Row>> {
+        let (place, me) = (&self.quorum.place, self.coordinator.me());
+        let Some(Effect::Reserves { stamp, .. }) = Effect::of::<_, NodeRules>(request) else {
+            return None;
+        };
+        if audience != Audience::One(me) || place.route.is_some() {
+            return None;
+        }
+        let context = RequestContext::of_reader(place.partition, place.view, place.newest);
+        let gate_key = row.gate.map(Vec::as_slice);
+        let (reply, _) = (self.coordinator.replica).try_serve_row(context, row.key, gate_key, request)?;
+        self.start_round(round, false);
+        self.has_reserved = true;
+        self.add_reservation(me, stamp);
+        Some(reply)
+    }
+
+    /// Sends a reservation or the value. `call_for` builds the call to each member.
+    pub(in crate::coordinator) fn send<V: Value>(
+        &mut self,
+        round: u32,
+        audience: Audience,
+        request: Request<V>,
+        call_for: &mut dyn FnMut(NodeId, Request<V>) -> Call,
+    ) {
+        let reserved_stamp = match Effect::of::<_, NodeRules>(&request) {
+            Some(Effect::Reserves { stamp, .. }) => Some(stamp),
+            Some(Effect::Writes(_) | Effect::Raises(_)) | None => None,
+        };
+        self.start_round(round, reserved_stamp.is_none());
+        let members = audience.recipients(&self.quorum.place.sets);
+        let requests = std::iter::repeat_n(request, members.len());
+        for (member, request) in members.into_iter().zip(requests) {
+            let call = call_for(member, request);
+            match reserved_stamp {
+                Some(stamp) => self.send_reservation(member, stamp, call),
+                None => self.send_value(member, call),
+            }
+        }
+    }
+
+    /// The offer and its completion are one round, and so one proposal for the tracker.
+    fn start_round(&mut self, round: u32, is_proposal: bool) {
+        if std::mem::replace(&mut self.round, round) != round {
+            self.quorum.start_round(round, is_proposal);
+            self.is_preempted = false;
+        }
+    }
+
+    fn send_reservation(&mut self, member: NodeId, stamp: Stamp, call: Call) {
+        self.has_reserved = true;
+        let node = self.quorum.place.node_of(member);
+        if self.coordinator.calls.can_reserve(node) {
+            self.add_reservation(member, stamp);
+            return self.call(member, call, false, |reply| reply);
+        }
+        let probe = probe_call::<NodeRules>(&call).expect("a reservation has a probe");
+        self.call(member, probe, false, move |reply| {
+            reply_from_probe::<NodeRules>(&call, reply)
+        });
+    }
+
+    fn add_reservation(&mut self, member: NodeId, stamp: Stamp) {
+        if self.reservations.iter().all(|other| other.member != member) {
+            let node = self.quorum.place.node_of(member);
+            let reservation = Reservation::new(&self.coordinator.calls, member, node, stamp);
+            self.reservations.push(reservation);
+        }
+    }
+
+    fn send_value(&mut self, member: NodeId, call: Call) {
+        // The call takes over the reservation, so that it is also released if the call is dropped before it is served.
+        let position = self.reservations.iter().position(|other| other.member == member);
+        let reservation = position.map(|position| self.reservations.swap_remove(position));
+        self.call(member, call, self.has_reserved, move |reply| {
+            reservation.into_iter().for_each(Reservation::forget);
+            reply
+        });
+    }
+
+    fn call(
+        &mut self,
+        member: NodeId,
+        call: Call,
+        is_offer: bool,
+        on_reply: impl FnOnce(CallReply) -> CallReply + Send + 'static,
+    ) {
+        let (calls, round) = (&self.coordinator.calls, self.round);
+        let body = is_offer.then(|| OFFER.into());
+        let (node, envelope, payload) = self.quorum.place.address(member, call, body);
+        let awaited = (node != calls.me).then(|| calls.silence.await_reply(node, calls.env.clock.monotonic()));
+        let finish = move |(reply, body): ReplyWithBody, was_lost| {
+            awaited.into_iter().for_each(|awaited| awaited.record_reply());
+            let mut received = RoundReply::with_body(round, member, on_reply(reply), &body);
+            received.was_lost = was_lost;
+            received
+        };
+        let call = calls.call_then(node, Lane::Control, envelope, payload, None, finish);
+        self.quorum.add_call(call);
+    }
+
+    /// Waits for the next event. `row` returns the key that determines the write's shard.
+    pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> OnceEvent {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return event;
+            }
+            match poll_fn(|context| self.quorum.poll_reply(context)).await {
+                Err(Timeout::Stragglers) => self.on_stragglers(),
+                Err(Timeout::Deadline) => return OnceEvent::Timeout(Timeout::Deadline),
+                Ok(received) => {
+                    if is_redirection(&received.reply)
+                        && let Some(place) = self.coordinator.redirect(self.place(), &row(), &received.reply).await
+                    {
+                        return OnceEvent::View(self.quorum.move_to(place));
+                    }
+                    return self.on_reply(received);
+                }
+            }
+        }
+    }
+
+    fn on_reply(&mut self, received: RoundReply) -> OnceEvent {
+        self.quorum.tracker.record(&received);
+        let (round, member) = (received.round, received.node);
+        let vote = vote_in(&received.reply, self.coordinator);
+        self.is_preempted |= vote == Some(Vote::Preempted) && round == self.round;
+        match vote {
+            Some(Vote::Agreed) => OnceEvent::Reply(round, member, received.reply),
+            // An earlier copy of a value may have been accepted, read and replaced. A reservation stores nothing.
+            _ if self.quorum.tracker.is_proposal(round) && !rejection_counts::<NodeRules>(received.was_lost) => {
+                OnceEvent::Inconclusive(round, member)
+            }
+            Some(Vote::Preempted | Vote::Rejected) => OnceEvent::Reply(round, member, received.reply),
+            None if received.is_declined() => OnceEvent::Declined(round, member),
+            None => OnceEvent::Inconclusive(round, member),
+        }
+    }
+
+    fn on_stragglers(&mut self) {
+        let route = self.refresh_route();
+        self.events.extend(route.map(OnceEvent::Route));
+        // A write that has lost a race, and waits for a node that has failed since, would keep its reservation until
+        // it expires, and so delay all writers of the key.
+        if self.is_preempted && self.quorum.tracker.is_proposal(self.round) {
+            let place = &self.quorum.place;
+            let is_offline = |member: &&NodeId| !self.coordinator.is_connected(place.node_of(**member));
+            for member in self.route.silent.iter().filter(is_offline) {
+                self.events.push_back(OnceEvent::Inconclusive(self.round, *member));
+            }
+        }
+        self.events.push_back(OnceEvent::Timeout(Timeout::Stragglers));
+    }
+
+    /// Gives up `stamp`, which has lost to `seen`, and backs off. Returns the stamp that the next one must exceed, or
+    /// `None` at the deadline.
+    pub(in crate::coordinator) async fn prepare_retry(
+        &mut self,
+        stamp: Stamp,
+        seen: Stamp,
+        until_us: u64,
+    ) -> Option<Stamp> {
+        self.quorum.restart();
+        self.reservations.clear();
+        self.events.clear();
+        (self.round, self.has_reserved) = (0, false);
+        let (coordinator, started) = (self.coordinator, self.retries.started);
+        tokio::select! {
+            biased;
+            () = self.quorum.deadline() => return None,
+            () = coordinator.back_off(&mut self.retries, Contention::Unlikely) => {}
+        }
+        // A hold reports the write's own stamp, and a lead does not help against it.
+        if seen <= stamp {
+            return Some(stamp);
+        }
+        let elapsed = coordinator.env.clock.monotonic().saturating_sub(started);
+        Some(coordinator.with_lead(seen, elapsed, until_us))
+    }
+
+    /// The gate as the replicas have reported it.
+    pub(in crate::coordinator) fn gate(&self) -> Gate {
+        self.quorum.tracker.gate
+    }
+
+    /// The error of a write whose value no replica holds.
+    pub(in crate::coordinator) fn unwritten_error(&self) -> ClusterError {
+        self.quorum.tracker.unwritten_error(&self.quorum.place.sets)
+    }
+
+    /// Ends the write. The replicas that have not acknowledged its value get some more time.
+    pub(in crate::coordinator) fn finish(self) {
+        self.quorum.finish(());
+    }
+}
+
+/// A replica's answer to a reservation or a value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Vote {
+    Agreed,
+    /// It has a newer ballot, or a hold.
+    Preempted,
+    /// Its gate or its clock forbids the write.
+    Rejected,
+}
+
+/// The vote in a reply, if it has one. The coordinator's stamps advance past the one that the reply reports.
+fn vote_in(call_reply: &CallReply, coordinator: &Coordinator) -> Option<Vote> {
+    fn vote_of<V>(reply: &Reply<V>, coordinator: &Coordinator) -> Option<Vote> {
+        coordinator.observe(reply);
+        match reply {
+            Reply::Accept => Some(Vote::Agreed),
+            Reply::Nack { .. } => Some(Vote::Preempted),
+            Reply::Gated | Reply::TooFarAhead => Some(Vote::Rejected),
+            Reply::Row { .. } | Reply::Promise { .. } => None,
+        }
+    }
+    if let CallReply::Row { reply, .. } = call_reply {
+        return vote_of(reply, coordinator);
+    }
+    let CallReply::Key {
+        response: Response::Current { reply, .. },
+        ..
+    } = call_reply
+    else {
+        return None;
+    };
+    vote_of(reply, coordinator)
+}

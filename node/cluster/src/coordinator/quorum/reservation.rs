@@ -1,0 +1,66 @@
+//! The coordinator's side of [reservations](trellis_spec::reservation).
+
+use std::time::Duration;
+
+use trellis_env::tags::message::UNRESERVE;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::stamp::Stamp;
+
+use super::calls::Calls;
+
+/// The link version that introduced reservations.
+const SINCE_RESERVATIONS: u16 = 22;
+
+/// A stamp that a replica was asked to reserve. It is released when this is dropped.
+pub(super) struct Reservation {
+    /// The replica's ID in the quorum.
+    pub(super) member: NodeId,
+    node: NodeId,
+    stamp: Stamp,
+    /// `None` once no release is needed.
+    calls: Option<Calls>,
+}
+
+impl Calls {
+    /// Whether a node is known to serve reservations. Any other node is sent a probe.
+    pub(super) fn can_reserve(&self, node: NodeId) -> bool {
+        let version = || self.network.version(self.peer_of(node)?);
+        node == self.me || version().is_some_and(|version| version >= SINCE_RESERVATIONS)
+    }
+}
+
+impl Reservation {
+    pub(super) fn new(calls: &Calls, member: NodeId, node: NodeId, stamp: Stamp) -> Self {
+        let calls = Some(calls.clone());
+        Reservation {
+            member,
+            node,
+            stamp,
+            calls,
+        }
+    }
+
+    /// Omits the release, because the replica has served the write, which ends its reservation.
+    pub(super) fn forget(mut self) {
+        self.calls = None;
+    }
+}
+
+impl Drop for Reservation {
+    /// Sends the release once. If it is lost, the reservation expires.
+    fn drop(&mut self) {
+        let Some(calls) = self.calls.take() else { return };
+        let (node, stamp) = (self.node, self.stamp);
+        if node == calls.me {
+            return calls.replica.held_keys.unreserve(stamp);
+        }
+        let spawner = calls.env.spawner.clone();
+        let timeout = Duration::from_millis(calls.replica.limits.request_deadline_ms);
+        let send_release = async move {
+            if calls.can_reserve(node) {
+                calls.query::<()>(node, UNRESERVE, &stamp, timeout).await;
+            }
+        };
+        spawner.spawn("release a reservation", Box::pin(send_release));
+    }
+}
