@@ -87,9 +87,7 @@ pub(super) fn v1() -> Claim {
     Claim {
         name: "V1",
         sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of locks and \
-                   metadata are linearizable. A PUT with an unknown outcome may add its version at any later time. \
-                   So may a conditional PUT of the null version with an unknown outcome, whatever its condition, once an \
-                   unconditional PUT has overtaken it.",
+                   metadata are linearizable. A PUT with an unknown outcome may add its version at any later time.",
         source: "own; linearizability (Herlihy and Wing 1990)",
         sizes: vec![
             exhaustive("W:D0;R", ORDERED, 6, 36_827),
@@ -108,8 +106,7 @@ pub(super) fn v1() -> Claim {
             walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
             walks("INM+;D0|INM+;R|L", PURGES, 51_662),
             walks("W;W:D1;R*|IM0*|R*", PURGES, 42_578),
-            violation_search(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018)
-                .expects(Exception::OvertakenNullPut),
+            walks("CNM|W;L;L", TIMEOUTS, 0),
             large(exhaustive("W:D0|R", ORDERED, 5, 114_593)),
             large(exhaustive("W:IM0|D0", ORDERED, 3, 205_297)),
             large(exhaustive("INM|INM", ORDERED, 3, 284_405)),
@@ -260,6 +257,7 @@ pub(super) fn v4() -> Claim {
             mutant(Flaw::NullVersionListedOutsideWindow, "W;W;P", legacy(3, ORDERED), 0),
             mutant(Flaw::LongestSnapshotSetsBound, "W;W;L", short_scans, 0),
             mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", ORDERED, 134),
+            mutant(Flaw::OvertakenNullNotFenced, "CNM|W;L;L", TIMEOUTS, 1_018),
             mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 2_706),
         ],
     }

@@ -12,8 +12,6 @@ pub enum Exception {
     /// An unacknowledged unversioned PUT becomes the oldest version, so replacing the current null version exposes an
     /// older version.
     OlderVersionCurrent,
-    /// An unacknowledged conditional PUT of the null version counts as unconditional once another PUT has overtaken it.
-    OvertakenNullPut,
     /// A replica cannot detect that the row of a K2V item has disappeared.
     LostItemRow,
     /// Reads and polls do not return the purged tombstone of a K2V item, although it can reappear during the purge.
@@ -31,7 +29,6 @@ impl Exception {
     pub const ALL: &[Exception] = &[
         Exception::LateUnversionedPut,
         Exception::OlderVersionCurrent,
-        Exception::OvertakenNullPut,
         Exception::LostItemRow,
         Exception::PurgedDeletion,
         Exception::ForceDuringTransition,
@@ -44,7 +41,6 @@ impl Exception {
         match self {
             Exception::LateUnversionedPut => "A failed PUT from before versioning can replace the null version",
             Exception::OlderVersionCurrent => "Suspending versioning can make an older version current",
-            Exception::OvertakenNullPut => "A failed conditional PUT of the null version can ignore its condition",
             Exception::LostItemRow => "A read can be outdated if a disk silently loses an item",
             Exception::PurgedDeletion => "A purged deletion is not reported",
             Exception::ForceDuringTransition => "A force during a layout change can miss data on former owners",

@@ -9,8 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::row::{RowId, Version, VersionId};
 use super::window::Window;
-use crate::register::{self, Accepted, Reply};
+use crate::register::{self, Accepted, Content, OpId, Reply};
 use crate::stamp::Stamp;
+
+/// The operation ID under which a [`Snapshot`] reports a null version's row that has an open promise. No scan depends
+/// on the real ID.
+const PROMISED: OpId = OpId(*b"promised null id");
 
 /// A request about one key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -44,7 +48,8 @@ pub enum Response<P> {
     Scan(Snapshot<P>),
 }
 
-/// The rows of a key on one replica at one instant, without inline bodies and promises.
+/// The rows of a key on one replica at one instant, without inline bodies. The only promise that it
+/// [reports](Self::has_null_promise) is that of the null version's row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Snapshot<P> {
     /// The current row.
@@ -55,4 +60,20 @@ pub struct Snapshot<P> {
     pub agrees: bool,
     /// Stamped rows at or below this stamp were not examined. `None` means that the scan reached the oldest row.
     pub bound: Option<Stamp>,
+}
+
+impl<P> Snapshot<P> {
+    /// Whether the null version's row has promised a ballot above its value.
+    pub fn has_null_promise(&self) -> bool {
+        self.versions
+            .get(&VersionId::Null)
+            .is_some_and(|row| row.op == PROMISED)
+    }
+
+    /// Records such a promise. A row without a value appears as a tombstone under the zero ballot, which compares equal
+    /// to a missing row.
+    pub(super) fn report_null_promise(&mut self) {
+        let missing = || Accepted::anonymous(Stamp::ZERO, Content::Tombstone);
+        self.versions.entry(VersionId::Null).or_insert_with(missing).op = PROMISED;
+    }
 }

@@ -35,9 +35,6 @@
 //! that has failed can appear later**, in the position of its stamp. That can be below newer versions, but never below
 //! one that was acknowledged before the PUT started. V2 covers such a version once it has been returned.
 //!
-//! A conditional PUT of the null version can take effect late in the same way, but only if its outcome is unknown and a
-//! PUT with versioning enabled has overtaken it.
-//!
 //! # Replicas
 //!
 //! [`KeyRows::serve`] adds three rules to [`Cell::serve`](crate::register::Cell::serve).
@@ -114,6 +111,7 @@
 //! | `ProposedNullReplacesRow` | A proposal that is not chosen destroys the previous null version. |
 //! | `NullActivatedAfterCurrentRowMoved` | A listing omits a null version that is later acknowledged in an older position. |
 //! | `ProposedNullNotFenced`, `NullRefusalUnsettled` | A null version on a minority appears after its condition has ceased to hold. |
+//! | `OvertakenNullNotFenced` | A listing shows a newer version without the null version of a conditional PUT, which then appears below it. |
 //! | `ActivatedNullRepeated` | One conditional PUT takes effect twice. |
 //! | `ConsistentMinorityDecides` | A listing shows the state of one replica. |
 //!

@@ -44,7 +44,7 @@ pub enum Repair<P> {
         /// The highest known ballot, which the ballot of the abort must exceed.
         above: Stamp,
     },
-    /// The current row refers to a proposed null version that has not reached its row. Settling that row above this
+    /// A proposed null version may have reached its row on a minority, or may still do so. Settling that row above this
     /// ballot decides whether the version exists.
     FenceNull(Stamp),
     /// The current row is not a copy of the newest live version, and is replaced by compare-and-swap.
@@ -158,8 +158,7 @@ impl<'a, P: Value> Comparison<'a, P> {
                 Some(_) | None => {}
             }
         }
-        let is_undecided = |version: &Version<P>| version.is_proposed_null() && ballot_of(self.null()) < version.stamp;
-        if referenced.is_some_and(is_undecided) && !R::has_flaw(Flaw::ProposedNullNotFenced) {
+        if referenced.is_some_and(|current| self.is_null_undecided::<R>(current)) {
             repairs.push(Repair::FenceNull(expected));
         }
         // A replica stores the current row and the version row together, so a missing row was deleted and purged.
@@ -168,6 +167,23 @@ impl<'a, P: Value> Comparison<'a, P> {
             repairs.extend(missing.cloned().map(Repair::Confirm));
         }
         repairs
+    }
+
+    /// Whether a conditional PUT that is not ordered after `current` can still replace the null version.
+    fn is_null_undecided<R: Rules>(&self, current: &Version<P>) -> bool {
+        // A higher ballot supersedes every such PUT, so one fence suffices for each current version.
+        if ballot_of(self.null()) >= current.stamp {
+            return false;
+        }
+        match current.id {
+            VersionId::Null => current.is_proposed_null() && !R::has_flaw(Flaw::ProposedNullNotFenced),
+            // This version may have replaced a chosen proposal in the current row. The only trace of that proposal on
+            // every quorum is the promise that preceded it.
+            VersionId::Stamped(_) => {
+                let is_promised = self.snapshots.iter().any(|snapshot| snapshot.has_null_promise());
+                is_promised && !R::has_flaw(Flaw::OvertakenNullNotFenced)
+            }
+        }
     }
 
     fn null(&self) -> Option<&'a Accepted<Version<P>>> {

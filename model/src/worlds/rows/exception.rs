@@ -18,7 +18,6 @@ impl World {
             Exception::ForceDuringTransition | Exception::RunningLostNodes => reads_surviving_write,
             Exception::LateUnversionedPut
             | Exception::OlderVersionCurrent
-            | Exception::OvertakenNullPut
             | Exception::LostItemRow
             | Exception::PurgedDeletion
             | Exception::UndetectedStaleCopy => unreachable!("{exception:?} does not concern rows"),

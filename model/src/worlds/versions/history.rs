@@ -2,10 +2,9 @@
 //!
 //! The state of the key is a set of versions, and the current version is the one with the highest stamp. An
 //! acknowledged PUT adds a version that becomes current. An unconditional PUT whose outcome is unknown may add one
-//! version at any time after it started, in the position of its stamp. So may a conditional PUT of the null
-//! version whose outcome is unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace
-//! the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock rules
-//! are restated here, so that they are checked against the implementation in `spec`.
+//! version at any time after it started, in the position of its stamp. An unacknowledged unversioned PUT may
+//! replace the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock
+//! rules are restated here, so that they are checked against the implementation in `spec`.
 //!
 //! [`versions`](crate::worlds::versions) defines *stamp* and *legacy*.
 
@@ -50,18 +49,6 @@ pub(super) fn is_linearizable(world: &VersionWorld, state: &State, listings: Lis
     for (op, (line, call)) in world.script.lines.iter().zip(&state.calls).enumerate() {
         if call.has_started() && (!line.kind.is_listing() || listings == Listings::Checked) {
             add_events(world, op, line.kind, call, &mut events);
-        }
-    }
-    for event in events.iter_mut().filter(|event| event.response.is_none()) {
-        let stamp = event.version.as_ref().map(|version| version.stamp);
-        let overtakes = |(kind, call): (Kind, &Call)| {
-            matches!(kind, Kind::Put | Kind::PutMarker) && call.attempts.last().copied() > stamp
-        };
-        if matches!(event.kind, Kind::PutNullIf(_))
-            && world.started(state).any(overtakes)
-            && world.tolerates(Exception::OvertakenNullPut)
-        {
-            (event.kind, event.op) = (Kind::PutNull, 0);
         }
     }
     // A legacy object on a minority was never acknowledged, so it may appear at any time.

@@ -6,7 +6,8 @@
 //! 3. *Activate*: once the proposal is chosen, replicas whose current row still holds it write the null version's row.
 //!
 //! Only the writer activates. A reader that finds the proposal settles the null version's row instead, which either
-//! completes the activation or prevents it. In the latter case, the writer starts again.
+//! completes the activation or prevents it. In the latter case, the writer starts again. If a newer version has replaced
+//! the proposal, a scan still finds the promise of step 1, and settles the row for the same reason.
 //!
 //! The *current row* holds a copy of the key's current version; see the [protocol](crate::version).
 

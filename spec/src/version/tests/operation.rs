@@ -4,10 +4,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{Cluster, ExpectName, Object, name, new_version, object};
-use crate::register::{Accepted, Cell, Content, Fetch, OpId};
+use crate::register::{self, Accepted, Cell, Content, Fetch, OpId};
 use crate::stamp::Stamp;
 use crate::version::lock::{Bypass, LockChange, Mode, Retention};
-use crate::version::{Body, Command, NewVersion, Outcome, Version, VersionId, Window};
+use crate::version::{Body, Command, NewVersion, Outcome, Request, RowId, Version, VersionId, Window};
 
 impl Cluster {
     pub(super) fn with_legacy_object() -> Self {
@@ -198,6 +198,30 @@ fn null_version_that_was_chosen_but_not_activated_leaves_the_previous_one() {
     cluster.rounds_max = u32::MAX;
     assert_eq!(cluster.get(), Some("a"));
     assert_eq!(cluster.list(), ["a"]);
+}
+
+#[test]
+fn overtaken_null_version_on_a_minority_does_not_appear_after_a_listing() {
+    let mut cluster = Cluster::new();
+    cluster.rounds_max = 3;
+    let outcome = cluster.run(Command::PutNullIf(new_version("a"), ExpectName(None)));
+    assert_eq!(outcome, Outcome::Unknown);
+    let proposal = cluster.replicas[2]
+        .current
+        .accepted
+        .clone()
+        .expect("the proposal was chosen");
+    let activation = register::Request::Write(proposal);
+    cluster.serve(2, Request::Row(RowId::Current, activation));
+    assert!(cluster.replicas[2].versions[&VersionId::Null].accepted.is_some());
+
+    cluster.rounds_max = u32::MAX;
+    cluster.reachable = vec![0, 1];
+    cluster.write(Command::Put(new_version("b")));
+    assert_eq!(cluster.list(), ["b"]);
+    assert_eq!((cluster.list(), cluster.rounds), (vec!["b"], 1));
+    cluster.reachable = vec![2, 1];
+    assert_eq!(cluster.list(), ["b"]);
 }
 
 #[test]
