@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
-use trellis_spec::hold::{self, Admission, Escalation, HoldId, Holds, Retry};
+use trellis_spec::hold::{self, Admission, Arrival, Escalation, HoldId, Holds, Retry};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
     Accepted, Attempt, Cell, Content, Fetch, Purpose, Read, ReadOutcome, Reply, Request, Step,
@@ -81,7 +81,7 @@ impl Replica {
         if let Some(id) = holder {
             self.holds.place(KEY, id, u64::MAX);
         }
-        let admission = self.holds.admit::<MutantRules>(KEY, holder);
+        let admission = self.holds.admit::<MutantRules>(KEY, holder, Arrival::Plain);
         if hold::new_ballot(request).is_some() && admission != Admission::Serve {
             return Err(admission);
         }

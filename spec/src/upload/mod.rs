@@ -5,6 +5,8 @@
 //!
 //! - A completion *claims* the row, which fixes the parts and gives the request a stamp and a deadline. It then writes
 //!   the object, and records that in the row. A retry with the same parts *takes over* the claim.
+//! - An unconditional completion writes its object [once](crate::register::Once), under the stamp of its claim. It
+//!   [renews](renews_claim) the claim for another write only if no replica has held the object.
 //! - An interrupted completion can still take effect. To *fence* it is to run an [inquiry](crate::block::Inquiry) on
 //!   every row that it could write, after which it has either taken effect or never will.
 //! - An upload is open only if no completion can take effect any more, so an open upload is aborted without a fence.
@@ -20,7 +22,7 @@ pub use idle::IdlePeriods;
 pub use unused::{UsedParts, is_sole_manifest};
 
 use crate::flaw::{Flaw, Rules};
-use crate::register::OpId;
+use crate::register::{OnceOutcome, OpId};
 use crate::row::{Address, Completion, Upload, UploadState};
 use crate::stamp::Stamp;
 
@@ -161,6 +163,17 @@ impl Upload {
             rows.truncate(1);
         }
         rows
+    }
+}
+
+/// Whether an unconditional completion claims the upload again, and writes under the new stamp, after this outcome of
+/// its write. After an unknown outcome, a reader may have returned the object, and a second write would restore it
+/// after its successor.
+pub fn renews_claim<R: Rules>(outcome: OnceOutcome) -> bool {
+    match outcome {
+        OnceOutcome::NoQuorum | OnceOutcome::Gated => true,
+        OnceOutcome::Unknown => R::has_flaw(Flaw::UnknownCompletionRenewed),
+        OnceOutcome::Written(_) => false,
     }
 }
 

@@ -13,11 +13,15 @@
 //! The operation ID of an annotation is labelled with the [revision](super::Version::revision) of the version that its
 //! writer had read. Whoever replaces that value reads the same revision or a later one, so each revision needs at most
 //! one seal.
+//!
+//! A change is never applied twice. If its compare-and-swap has an unknown outcome, the writer settles the row, and
+//! continues according to its [`Fate`].
 
 use super::lock::{Bypass, Lock};
 use crate::flaw::{Flaw, Rules};
-use crate::register::OpId;
-use crate::row::{Condition, Guard};
+use crate::register::{Accepted, Content, OpId};
+use crate::row::{Condition, Guard, Row};
+use crate::stamp::Stamp;
 
 /// The first bytes of a labelled operation ID. The next four are the revision, and the rest are random.
 const LABEL: [u8; 4] = *b"lock";
@@ -42,7 +46,58 @@ pub enum Verdict {
     Deny,
 }
 
+/// What has become of a change whose compare-and-swap had an unknown outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The row has the content of the change.
+    Applied,
+    /// The change has never taken effect, so it can be tried again.
+    Void,
+    /// Another client has changed the annotation during the request. The change took effect before that or not at all,
+    /// and readers cannot distinguish the latter from an effect immediately before. It therefore succeeds, if the
+    /// version [was unlocked](Protection::was_unlocked).
+    Superseded,
+    /// The row does not show which of these is the case.
+    Unknown,
+}
+
+impl Fate {
+    /// Evaluates the value that the row has after it was `settled`, when the change to `content` can no longer take
+    /// effect. `before` is the value that the change was to replace, and `started` is below all ballots of the change.
+    pub fn of<R: Rules>(
+        content: &Content<Row>,
+        before: Option<&Accepted<Row>>,
+        started: Stamp,
+        settled: &Accepted<Row>,
+    ) -> Fate {
+        let text_id = |content: &Content<Row>| Some(content.live()?.annotation()?.text.version);
+        let settled_text = text_id(&settled.content);
+        if settled_text == text_id(content) {
+            return Fate::Applied;
+        }
+        // The base bounds the ballots of all values that this one has replaced.
+        if settled.base.unwrap_or(settled.ballot) < started || R::has_flaw(Flaw::UnknownAnnotationChangeRepeated) {
+            return Fate::Void;
+        }
+        // A seal keeps the text, and the settling of an absent row writes a tombstone without an operation ID.
+        let is_other_text = settled_text != before.and_then(|row| text_id(&row.content));
+        let is_other_op = settled.op != OpId::default() && before.is_none_or(|row| row.op != settled.op);
+        let is_other_deletion = settled_text.is_none() && is_other_op;
+        match is_other_text || is_other_deletion || R::has_flaw(Flaw::UnchangedAnnotationSupersedes) {
+            true => Fate::Superseded,
+            false => Fate::Unknown,
+        }
+    }
+}
+
 impl Protection {
+    /// Whether any client could have replaced an annotation from `earliest_ms` on, until this state was read
+    /// again as `later`. Under a lock, only one of two changes can have succeeded.
+    pub fn was_unlocked<R: Rules>(self, later: Protection, earliest_ms: u64) -> bool {
+        let is_unlocked = self == later && self.lock.permits_deletion(earliest_ms, Bypass::None);
+        is_unlocked || R::has_flaw(Flaw::SupersededChangeIgnoresLock)
+    }
+
     /// The operation ID for a value that is written or sealed after this state was read.
     pub fn label(self, random: OpId) -> OpId {
         let mut op = random;
