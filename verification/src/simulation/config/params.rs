@@ -207,7 +207,7 @@ impl Params {
                 params.limits.tombstone_age_s = 1;
                 params.key_period = Duration::from_millis(500);
             }
-            Sabotage::None | Sabotage::EagerWrites | Sabotage::DirtyReads => {}
+            Sabotage::None | Sabotage::EagerWrites | Sabotage::DirtyReads | Sabotage::FalseRejections => {}
             Sabotage::LostBatches | Sabotage::OldCopies | Sabotage::EmptyPulls => {}
         }
         let limits = setup.forced.override_limits(&params.limits);
