@@ -173,6 +173,8 @@ fn race(seed: u64) -> (Result<(), StoreError>, Vec<String>) {
             cluster.put(3, "raced", &body).await
         };
         let delete = async {
+            // The PUT sends its value once the replies to its reservation have arrived.
+            simulation.sleep(Duration::from_secs(1)).await;
             let deleted = cluster.nodes[1].store.delete_bucket(&origin(), &cluster.bucket).await;
             assert!(matches!(deleted, Err(StoreError::BucketNotEmpty)), "{deleted:?}");
             cluster.delete_all(2).await

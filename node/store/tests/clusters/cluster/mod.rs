@@ -417,7 +417,7 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
         cluster.put(0, "one of three is full, large", &large).await.unwrap();
 
         set_full(&cluster.nodes, true);
-        cluster.put(0, "seen", &small).await.unwrap();
+        cluster.delete(0, "seen").await.unwrap();
         for body in [&small, &large] {
             assert_eq!(cluster.put(1, "new", body).await, Err(StoreError::StorageFull));
             assert_eq!(cluster.put(1, "small", body).await, Err(StoreError::StorageFull));

@@ -13,6 +13,7 @@ use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::query::Filter;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::search::Search;
+use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{ObjectAddress, ObjectStore, PutObject};
 use trellis_s3api::tags;
 use trellis_spec::gate::GateState;
@@ -123,10 +124,20 @@ fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() 
             cluster.isolate_only(2).await;
             cluster.put_tagged("key", "moon").await.unwrap();
             let [first, second] = [0, 1].map(|node| PeerId(cluster.members[node].key));
+            // The second node offers its write to the first one, and does not store it without a reply.
+            let (store, origin, bucket) = (&cluster.stores[1], &cluster.origin, &cluster.bucket);
+            store.settings(bucket).await.unwrap();
             cluster.network.cut(first, second);
+            let (key, body) = (key("key"), Body::from_bytes(vec![1]));
             let failed = match is_delete {
-                true => cluster.delete("key").await,
-                false => cluster.put_tagged("key", "mars").await,
+                true => store
+                    .delete_object(origin, bucket, &key, DeleteObject::default())
+                    .await
+                    .map(drop),
+                false => store
+                    .put_object(origin, bucket, &key, tagged("mars"), body)
+                    .await
+                    .map(drop),
             };
             assert_eq!(failed, Err(StoreError::OutcomeUnknown));
             for (isolated, node) in [(1, 0), (0, 1)] {

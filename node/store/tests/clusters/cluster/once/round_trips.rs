@@ -2,6 +2,7 @@
 
 use trellis_env::simulation::Simulation;
 use trellis_s3api::settings::versioning::Versioning;
+use trellis_s3api::store::ObjectStore;
 
 use super::{Sites, WAN};
 
@@ -16,6 +17,9 @@ fn uncontended_write_takes_one_round_trip_through_any_node_of_three_or_six() {
                     sites.put(node, "first".to_owned()).await.unwrap();
                     sites.simulation.sleep(3 * WAN).await;
                     for round in 0..4 {
+                        // The S3 server looks up the bucket before it calls the store, which renews the cache.
+                        let store = &sites.cluster.nodes[node].store;
+                        store.bucket(&sites.cluster.bucket.name).await.unwrap();
                         let start = sites.simulation.now();
                         sites.put_or_delete(node, 0, round).await.unwrap();
                         let elapsed = sites.simulation.now() - start;

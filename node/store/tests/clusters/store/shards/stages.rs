@@ -273,7 +273,7 @@ fn lifecycle_rules_and_quotas_apply_to_all_shards() {
 }
 
 #[test]
-fn a_listing_takes_one_round_trip_for_each_shard_and_so_does_a_joint_write() {
+fn a_listing_takes_one_round_trip_for_each_shard_and_a_joint_write_takes_two() {
     const ROUND_TRIP: Duration = Duration::from_millis(500);
     Simulation::run(7, |simulation| async move {
         let cluster = Cluster::sharded_with(simulation, limits()).await;
@@ -309,7 +309,8 @@ fn a_listing_takes_one_round_trip_for_each_shard_and_so_does_a_joint_write() {
         let put = cluster
             .put_with(NODES - 1, "z/2", b"content", PutObject::default())
             .await;
-        assert_eq!((put, round_trips(started)), (Ok(()), 1));
+        // No single replica completes the quorums of both shards, so the write reserves its stamp at majorities first.
+        assert_eq!((put, round_trips(started)), (Ok(()), 2));
     });
 }
 
