@@ -96,6 +96,7 @@ fn visit_calls(visitor: &mut impl MessageVisitor) {
     visitor.postcard::<ItemMessage>("envelope/items");
     visitor.postcard::<ItemReply>("envelope/items-reply");
     visitor.postcard::<Abridgement>("envelope/abridgement");
+    visitor.postcard::<HoldId>("envelope/priority");
     visitor.postcard::<Tombstones>("envelope/omitted-tombstones");
     visitor.postcard::<Vec<usize>>("envelope/omitted-runs");
     visitor.postcard::<RecentRows>("envelope/recent-rows");

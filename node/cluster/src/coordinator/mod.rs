@@ -263,7 +263,8 @@ impl Coordinator {
 
     /// A timer for stragglers: two round trips to the farthest replica, but at least the configured straggler timeout.
     pub(crate) fn straggler_timer(&self, place: &Place) -> Boxed<'static, ()> {
-        let nodes = place.sets.members().into_iter().map(|member| place.node_of(member));
+        let members = place.sets.iter().flat_map(|set| set.nodes());
+        let nodes = members.map(|member| place.node_of(*member));
         let others = nodes.filter(|node| *node != self.me());
         let farthest = others.filter_map(|node| self.round_trip_to(node)).max();
         let minimum = Duration::from_millis(self.limits.straggler_timeout_ms);

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
@@ -17,10 +18,26 @@ use trellis_spec::reservation::{Effect, Reservations};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 
+use super::Payload;
 use crate::common::limits::Limits;
+use crate::wire::{decode, encode};
 
-/// The body of a write whose coordinator has reserved its stamp on some replica. Release 0.5.0 ignores it.
+/// Ends the body of a write whose coordinator has reserved its stamp on some replica. Release 0.5.0 ignores that body.
 pub const OFFER: &[u8] = b"offer";
+
+/// The body of an offer, or of a reservation that has a priority. Holds that are younger than `priority` let it pass.
+pub(crate) fn offer_body(priority: Option<HoldId>) -> Bytes {
+    match priority {
+        Some(id) => [&encode(&id)[..], OFFER].concat().into(),
+        None => Bytes::from_static(OFFER),
+    }
+}
+
+/// The encoded priority in an [`offer_body`], which can be empty. `None` for any other payload.
+pub(super) fn offer_in(payload: &Payload) -> Option<&[u8]> {
+    let Payload::Received(body) = payload else { return None };
+    body.strip_suffix(OFFER)
+}
 
 /// The holds and reservations on this replica, and the requests that wait for them.
 pub(crate) struct HeldKeys {
@@ -72,7 +89,8 @@ impl HeldKeys {
     }
 
     /// Places the hold that a call carries, and waits until the holds allow the call. Returns the reply if they do not.
-    pub(super) async fn admit(&self, call: &Call, holder: Option<HoldId>, is_offer: bool) -> Option<CallReply> {
+    /// `offer` is the result of [`offer_in`].
+    pub(super) async fn admit(&self, call: &Call, holder: Option<HoldId>, offer: Option<&[u8]>) -> Option<CallReply> {
         let ballot = hold::new_ballot_of(call);
         if ballot.is_none() && holder.is_none() {
             return None;
@@ -86,12 +104,18 @@ impl HeldKeys {
             self.update_flags(&state);
             let ballot = ballot?;
             let is_reserved = state.reservations.is_reserved(&key, ballot);
-            let arrival = Arrival::of(Effect::of_call::<NodeRules>(call)?, is_offer, is_reserved);
+            let arrival = Arrival::of(Effect::of_call::<NodeRules>(call)?, offer.is_some(), is_reserved);
+            // A write with a priority is admitted like a holder, but holds nothing.
+            if let Some(priority) = offer.and_then(|encoded| decode::<HoldId>(encoded).ok())
+                && state.holds.admit::<NodeRules>(&key, Some(priority), arrival) == Admission::Serve
+            {
+                return None;
+            }
             let ticket = match state.holds.admit::<NodeRules>(&key, holder, arrival) {
                 Admission::Serve => return None,
                 Admission::Reject => {
                     // The offer may have overtaken its reservation, which nothing else would end.
-                    if is_offer {
+                    if arrival == Arrival::Offer {
                         state.reservations.release(ballot);
                     }
                     return Some(hold::rejection(call, ballot));

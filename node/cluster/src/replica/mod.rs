@@ -33,6 +33,7 @@ pub(crate) mod usage;
 pub(crate) mod versions;
 
 pub use holds::OFFER;
+pub(crate) use holds::offer_body;
 pub use payload::Payload;
 pub use service::ReplicaService;
 
@@ -74,7 +75,7 @@ use crate::trace::Recorder;
 use cells::{Cells, counters};
 use digest::Digests;
 use fencing::RequestContext;
-use holds::HeldKeys;
+use holds::{HeldKeys, offer_in};
 use items::{ItemReplica, Items};
 use page_slots::PageSlots;
 use rows::RowReplica;
@@ -376,9 +377,9 @@ impl Replica {
                 Err(rejection) => return Box::pin(self.reject(rejection)).await,
             };
         }
-        context.is_offer = matches!(&payload, Payload::Received(body) if body[..] == *OFFER);
+        context.is_offer = offer_in(&payload).is_some();
         if (holder.is_some() || self.held_keys.has_holds())
-            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder, context.is_offer)).await
+            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder, offer_in(&payload))).await
         {
             return (rejection, Bytes::new());
         }

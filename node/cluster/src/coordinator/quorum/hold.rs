@@ -58,6 +58,17 @@ impl Coordinator {
         let is_disabled = self.replica.private.get::<HoldsDisabled>();
         is_disabled.0.store(true, Ordering::Relaxed);
     }
+
+    /// How long holders that come later still overtake a writer.
+    pub(super) fn writer_deferral_us(&self) -> u64 {
+        self.limits.request_deadline_ms.saturating_mul(1000) / 4
+    }
+}
+
+/// The ID of an operation that counts as `deferral_us` younger than its stamp. The issuer is changed too, so that the ID
+/// cannot equal a later stamp of this node.
+pub(super) fn deferred_id(Stamp { time, by }: Stamp, deferral_us: u64) -> HoldId {
+    HoldId(Stamp::new(time.saturating_add(deferral_us), by.0 ^ deferral_us))
 }
 
 impl Holder {
@@ -83,7 +94,7 @@ impl<'a> Hold<'a> {
     /// The hold of a writer. Other holders overtake it for a quarter of the request deadline.
     pub(in crate::coordinator) fn of_writer(coordinator: &'a Coordinator) -> Self {
         let mut hold = Hold::new(coordinator);
-        hold.deferral_us = coordinator.limits.request_deadline_ms.saturating_mul(1000) / 4;
+        hold.deferral_us = coordinator.writer_deferral_us();
         hold
     }
 
@@ -146,10 +157,8 @@ impl<'a> Hold<'a> {
 
     fn holder(&self) -> &Arc<Holder> {
         self.holder.get_or_init(|| {
-            // The issuer is changed too, so that a deferred ID cannot equal a later stamp of this node.
-            let (Stamp { time, by }, deferral_us) = (self.coordinator.stamp(Stamp::ZERO), self.deferral_us);
             Arc::new(Holder {
-                id: HoldId(Stamp::new(time.saturating_add(deferral_us), by.0 ^ deferral_us)),
+                id: deferred_id(self.coordinator.stamp(Stamp::ZERO), self.deferral_us),
                 placed_at: self.coordinator.env.clock.monotonic(),
                 nodes: Mutex::default(),
             })

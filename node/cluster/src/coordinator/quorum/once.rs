@@ -6,9 +6,12 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
+use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Audience, Reply, Request, Route, Value, rejection_counts};
@@ -18,6 +21,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Response;
 
 use super::driver::{Quorum, Timeout};
+use super::hold::deferred_id;
 use super::replies::RoundReply;
 use super::reservation::Reservation;
 use super::retry::{Contention, Retries};
@@ -26,7 +30,7 @@ use crate::coordinator::routing::place::{Place, Subject};
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::fencing::RequestContext;
-use crate::replica::{OFFER, ReplyWithBody};
+use crate::replica::{ReplyWithBody, offer_body};
 
 /// An input for the state machine of a write.
 pub(in crate::coordinator) enum OnceEvent {
@@ -54,6 +58,8 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     is_preempted: bool,
     /// Whether any replica was asked to reserve the current stamp.
     has_reserved: bool,
+    /// The write's position among the holds of its key, once it has been rejected.
+    priority: Option<HoldId>,
     /// The reservations of the current stamp whose replicas have not been sent the value.
     reservations: Vec<Reservation>,
     /// The events that the last straggler timeout has produced.
@@ -74,6 +80,7 @@ impl<'a> OnceQuorum<'a> {
             round: 0,
             is_preempted: false,
             has_reserved: false,
+            priority: None,
             reservations: Vec::new(),
             events: VecDeque::new(),
         }
@@ -158,10 +165,11 @@ impl<'a> OnceQuorum<'a> {
         let node = self.quorum.place.node_of(member);
         if self.coordinator.calls.can_reserve(node) {
             self.add_reservation(member, stamp);
-            return self.call(member, call, false, |reply| reply);
+            let body = self.priority.is_some().then(|| offer_body(self.priority));
+            return self.call(member, call, body, |reply| reply);
         }
         let probe = probe_call::<NodeRules>(&call).expect("a reservation has a probe");
-        self.call(member, probe, false, move |reply| {
+        self.call(member, probe, None, move |reply| {
             reply_from_probe::<NodeRules>(&call, reply)
         });
     }
@@ -178,7 +186,8 @@ impl<'a> OnceQuorum<'a> {
         // The call takes over the reservation, so that it is also released if the call is dropped before it is served.
         let position = self.reservations.iter().position(|other| other.member == member);
         let reservation = position.map(|position| self.reservations.swap_remove(position));
-        self.call(member, call, self.has_reserved, move |reply| {
+        let body = self.has_reserved.then(|| offer_body(self.priority));
+        self.call(member, call, body, move |reply| {
             reservation.into_iter().for_each(Reservation::forget);
             reply
         });
@@ -188,11 +197,10 @@ impl<'a> OnceQuorum<'a> {
         &mut self,
         member: NodeId,
         call: Call,
-        is_offer: bool,
+        body: Option<Bytes>,
         on_reply: impl FnOnce(CallReply) -> CallReply + Send + 'static,
     ) {
         let (calls, round) = (&self.coordinator.calls, self.round);
-        let body = is_offer.then(|| OFFER.into());
         let (node, envelope, payload) = self.quorum.place.address(member, call, body);
         let awaited = (node != calls.me).then(|| calls.silence.await_reply(node, calls.env.clock.monotonic()));
         let finish = move |(reply, body): ReplyWithBody, was_lost| {
@@ -201,7 +209,13 @@ impl<'a> OnceQuorum<'a> {
             received.was_lost = was_lost;
             received
         };
-        let call = calls.call_then(node, Lane::Control, envelope, payload, None, finish);
+        let mut call = calls.call_then(node, Lane::Control, envelope, payload, None, finish);
+        // The next reply can end the write. This node's replica has the value by then, unless it has to wait.
+        if node == calls.me
+            && let Some(received) = call.as_mut().now_or_never()
+        {
+            call = Box::pin(std::future::ready(received));
+        }
         self.quorum.add_call(call);
     }
 
@@ -271,13 +285,22 @@ impl<'a> OnceQuorum<'a> {
         self.events.clear();
         (self.round, self.has_reserved) = (0, false);
         let (coordinator, started) = (self.coordinator, self.retries.started);
+        // Holds reject the write instead of queueing it, so a stream of them would starve it without a priority.
+        self.priority
+            .get_or_insert_with(|| deferred_id(stamp, coordinator.writer_deferral_us()));
+        // A hold reports the write's own stamp, and a lead does not help against it.
+        let is_held = seen <= stamp;
+        let contention = if is_held {
+            Contention::Queued
+        } else {
+            Contention::Unlikely
+        };
         tokio::select! {
             biased;
             () = self.quorum.deadline() => return None,
-            () = coordinator.back_off(&mut self.retries, Contention::Unlikely) => {}
+            () = coordinator.back_off(&mut self.retries, contention) => {}
         }
-        // A hold reports the write's own stamp, and a lead does not help against it.
-        if seen <= stamp {
+        if is_held {
             return Some(stamp);
         }
         let elapsed = coordinator.env.clock.monotonic().saturating_sub(started);

@@ -83,10 +83,13 @@ impl Replica {
         let (Some(Effect::Reserves { stamp, .. }), register::Reply::Accept) = (request.effect(), &*vote) else {
             return Ok(());
         };
-        // Deletes may use the reserve of a full disk.
-        if request.reserved_kind() == Some(WriteKind::Data)
-            && self.cells.rows.write_admission() != WriteAdmission::Everything
-        {
+        let has_space = match self.cells.rows.write_admission() {
+            WriteAdmission::Everything => true,
+            // Deletes may use the reserve of a full disk.
+            WriteAdmission::Upkeep => request.reserved_kind() != Some(WriteKind::Data),
+            WriteAdmission::Nothing => false,
+        };
+        if !has_space {
             return Err(ReplicaError::NoSpace);
         }
         if let Err(seen) = self.held_keys.reserve(&request.hold_key(), stamp) {
