@@ -61,7 +61,7 @@ pub(super) fn s1() -> Claim {
         exhaustive(world("W", Merge, [1, 1], &[Crashes]), 1, 1_812),
         exhaustive(world("W", Split, [3, 1], &[]), 1, 54_099),
         exhaustive(world("W:IM", Split, [1, 3], &[]), 1, 23_821),
-        exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 1),
+        exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 7_000_028),
         exhaustive(world("W", Split, [1, 1], &[DestinationLayout]), 1, 58_268),
         large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 171_221)),
     ];

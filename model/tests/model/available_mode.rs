@@ -1,5 +1,5 @@
-//! Most mutants are checked in strict mode, in which a write takes effect at most once. Nodes use available mode by
-//! default, so these tests check mutants of layout transitions in that mode too.
+//! Most mutants are checked in strict mode, in which a write takes effect at most once. Internal rows use available
+//! mode, so these tests check mutants of layout transitions in that mode too.
 //!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 

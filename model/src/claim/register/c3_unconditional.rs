@@ -22,28 +22,28 @@ pub(crate) fn claim() -> Claim {
              response.",
         source: "Attiya, Bar-Noy, Dolev 1995; the reservation is our own",
         sizes: vec![
-            Size::small("W|W", "once AB", 1, |world| once(world, "AB")),
-            Size::small("W|R;W;R", "once AB, two replicas, resends", 1, two_replicas),
-            Size::small("W|R;W;R", "once AB, C dead, resends", 1, one_dead),
-            Size::small("W;R|W", "once AB", 1, |world| once(world, "AB")),
-            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 1, contended),
-            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 1, |world| {
+            Size::small("W|W", "once AB", 7_000_016, |world| once(world, "AB")),
+            Size::small("W|R;W;R", "once AB, two replicas, resends", 7_000_017, two_replicas),
+            Size::small("W|R;W;R", "once AB, C dead, resends", 7_000_018, one_dead),
+            Size::small("W;R|W", "once AB", 7_000_019, |world| once(world, "AB")),
+            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 7_000_020, contended),
+            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 7_000_021, |world| {
                 contended(world);
                 world.silent = vec![2];
             }),
-            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 1, |world| {
+            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 7_000_022, |world| {
                 contended(world);
                 world.old_replicas = vec![0, 2];
             }),
-            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 1, |world| {
+            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 7_000_023, |world| {
                 contended(world);
                 world.disks = Disks::Grouped { crashes: 1 };
             }),
             Size {
                 replicas: 5,
-                ..Size::walk("W;R|W;R|R", "once AB-, five replicas", 2_000, 1, contended)
+                ..Size::walk("W;R|W;R|R", "once AB-, five replicas", 2_000, 7_000_024, contended)
             },
-            Size::large("W|R;W;R", "once AB, clocks in order", 1, |world| {
+            Size::large("W|R;W;R", "once AB, clocks in order", 7_000_025, |world| {
                 once(world, "AB");
                 world.clocks = Clocks::InOrder;
             }),
