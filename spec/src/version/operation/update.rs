@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
-use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Content, Value};
+use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Value};
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
 use crate::version::command::{Command, Condition, Outcome, Step};
