@@ -1,8 +1,8 @@
 //! The safety proof for any cluster size, and its link to the code.
 //!
-//! `verification/proof/trellis.sys` describes an abstract transition system with inductive invariants. [`logic`] reads
-//! that file. [`prover`] has SMT solvers check the invariants, and [`refinement`] checks that the transitions of the
-//! real state machines are steps of the same system.
+//! `trellis.sys` and `once.sys` in `verification/proof` describe abstract transition systems with inductive invariants.
+//! [`logic`] reads these files. [`prover`] has SMT solvers check the invariants, and [`refinement`] checks that the
+//! transitions of the real state machines are steps of the same systems.
 
 pub mod logic;
 pub mod prover;

@@ -11,6 +11,7 @@ use trellis_model::claim;
 use trellis_model::proof::file;
 use trellis_model::proof::logic::System;
 use trellis_model::proof::refinement::{self, Limits, Premises, Report, mutants};
+use trellis_spec::flaw::Flaw;
 
 use super::run;
 
@@ -22,11 +23,15 @@ fn system() -> System {
     refinement::read(&file("trellis.sys")).expect("the proof is valid")
 }
 
+fn once_system() -> System {
+    refinement::read(&file("once.sys")).expect("the proof is valid")
+}
+
 /// Checks one size against the proved system after an edit.
 fn check_edited(title: &str, (old, new): (&str, &str), limits: Limits) -> Report {
     assert!(text().contains(old), "{old}");
     let system = System::parse(&text().replacen(old, new, 1)).expect("the edit is valid");
-    let mut worlds = refinement::worlds().into_iter();
+    let mut worlds = refinement::worlds(&system).into_iter();
     let (_, world) = worlds.find(|(name, _)| name == title).expect("the size exists");
     refinement::check(&system, title, &world, limits, &mut Premises::default())
 }
@@ -60,14 +65,23 @@ const NEAREST: Limits = Limits {
 
 #[test]
 fn every_size_in_scope_refines_the_proved_system_and_every_action_and_premise_occurs() {
-    let (system, mut executed) = (system(), BTreeSet::new());
+    check_every_size(system());
+}
+
+#[test]
+fn every_write_of_a_client_refines_once_sys_and_every_action_and_premise_occurs() {
+    check_every_size(once_system());
+}
+
+fn check_every_size(system: System) {
+    let mut executed = BTreeSet::new();
     let mut premises = Premises::of(&system);
     let limits = Limits {
         states: 60,
         walks: 20,
         audits: 0,
     };
-    for (title, world) in refinement::worlds() {
+    for (title, world) in refinement::worlds(&system) {
         let report = refinement::check(&system, &title, &world, limits, &mut premises);
         if let Some(counterexample) = report.counterexample {
             panic!(
@@ -130,26 +144,44 @@ fn complete_check_visits_the_same_states_as_the_model_checker() {
 fn each_covered_mutant_violates_its_guard() {
     let output = run(&["refine", "--mutants"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    let system = system();
+    let systems = [system(), once_system()];
     for (mutant, rule) in mutants::COVERED {
-        let (action, guard) = rule.split_once('.').unwrap();
-        let action = system.actions.iter().find(|item| item.name == action).unwrap();
-        assert!(action.guards.iter().any(|item| item.name == guard), "{mutant}: {rule}");
+        let is_defined = systems.iter().any(|system| refinement::has_guard(system, rule));
+        assert!(is_defined, "{mutant}: {rule}");
+    }
+}
+
+#[test]
+fn each_safety_rule_of_a_clients_write_is_a_guard_of_once_sys() {
+    let (system, claim) = (once_system(), claim::find("C3").unwrap());
+    let size = claim.sizes.iter().find(|size| size.title() == "W|W (once AB)").unwrap();
+    for (flaw, rule) in [
+        (Flaw::OffersUnreserved, "send.completes_quorum"),
+        (Flaw::ExposedWriteRetries, "abandon.all_rejected"),
+        (Flaw::SilentRecipientIgnored, "abandon.all_rejected"),
+        (Flaw::WriteBelowQuorum, "acknowledge.quorum"),
+    ] {
+        let world = size.subject(Some(flaw)).rows().unwrap();
+        let report = refinement::check(&system, "W|W", &world, NEAREST, &mut Premises::default());
+        let violated = report.counterexample.map(|found| found.violation.rule);
+        assert_eq!(violated.as_deref(), Some(rule), "{flaw:?}");
     }
 }
 
 #[test]
 fn violations_of_mutants_are_caused_by_their_flaws() {
-    let system = system();
+    let systems = [system(), once_system()];
     let limits = Limits {
         states: 50,
         walks: 10,
         audits: 0,
     };
     for mutant in claim::all().into_iter().flat_map(|claim| claim.mutants) {
-        if mutant.flaw.is_some() && mutants::COVERED.iter().any(|(name, _)| *name == mutant.name) {
+        let covered = mutants::COVERED.iter().find(|(name, _)| *name == mutant.name);
+        if let (Some(_), Some((_, rule))) = (mutant.flaw, covered) {
+            let system = systems.iter().find(|system| refinement::has_guard(system, rule));
             let report = refinement::check(
-                &system,
+                system.unwrap(),
                 mutant.name,
                 &mutant.size.world().unwrap(),
                 limits,
@@ -164,7 +196,7 @@ fn violations_of_mutants_are_caused_by_their_flaws() {
 fn sync_that_is_its_own_only_source_settles_its_promises() {
     let (claim, title) = (claim::find("C6").unwrap(), "INM (A, then AB, syncs compare first)");
     let world = claim.subject(title).unwrap().rows().unwrap();
-    assert!(refinement::is_in_scope(&world));
+    assert!(refinement::is_in_scope(&system(), &world));
     let report = refinement::check(&system(), title, &world, NEAREST, &mut Premises::default());
     assert!(report.counterexample.is_none(), "{report:?}");
 }

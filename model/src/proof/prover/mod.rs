@@ -16,7 +16,7 @@ use super::logic::System;
 use crate::program::Outcome;
 
 /// The systems that are proved by default.
-const SYSTEMS: [&str; 2] = ["register.sys", "trellis.sys"];
+const SYSTEMS: [&str; 3] = ["register.sys", "once.sys", "trellis.sys"];
 
 /// The sizes of the finite structures that are searched for a state that satisfies a premise, or for a counterexample
 /// after a guard is removed. Each entry has the numbers of nodes, sets, rounds, stamps and layouts.
@@ -25,7 +25,7 @@ const BOUNDS: [Bounds; 4] = [[1, 1, 2, 2, 2], [1, 1, 2, 3, 3], [2, 2, 2, 3, 3], 
 /// The arguments of `prove`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The systems to prove. The default is register.sys and trellis.sys in verification/proof.
+    /// The systems to prove. The default is register.sys, once.sys and trellis.sys in verification/proof.
     files: Vec<PathBuf>,
     /// The solvers that must each accept the proof.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "cvc5,z3")]

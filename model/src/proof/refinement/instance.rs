@@ -19,12 +19,13 @@ use crate::worlds::rows::show::show_stamp;
 pub(super) type Signature = (&'static str, &'static [Sort], Sort);
 
 /// The fixed symbols that an [`Instance`] interprets.
-pub(super) const FIXED: [Signature; 9] = [
+pub(super) const FIXED: [Signature; 10] = [
     ("zero", &[], Sort::Stamp),
     ("first", &[], Sort::Layout),
     ("in", &[Sort::Node, Sort::Set], Sort::Bool),
     ("holds", &[Sort::Node, Sort::Layout], Sort::Bool),
     ("maj", &[Sort::Set, Sort::Layout], Sort::Bool),
+    ("maj", &[Sort::Set], Sort::Bool),
     ("lo", &[Sort::Round], Sort::Layout),
     ("hi", &[Sort::Round], Sort::Layout),
     ("bal", &[Sort::Round], Sort::Stamp),
@@ -151,6 +152,7 @@ impl Structure for Instance {
             ("in", [node, nodes]) => nodes >> node & 1,
             ("holds", [node, layout]) => self.replicas(*layout) >> node & 1,
             ("maj", [nodes, layout]) => self.is_quorum(*nodes, [*layout]).into(),
+            ("maj", [nodes]) => self.is_quorum(*nodes, [1]).into(),
             ("lo", [round]) => self.rounds[*round as usize].view.lo.0,
             ("hi", [round]) => self.rounds[*round as usize].view.hi.0,
             ("bal", [round]) => encode(self.rounds[*round as usize].ballot),

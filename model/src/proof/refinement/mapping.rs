@@ -161,7 +161,7 @@ impl<'a> Mapping<'a> {
         };
         let call = running.call.as_ref().expect("the operation has sent a request");
         // A read fetches a body from one replica, which changes neither the stamp nor the round that justifies it.
-        if self.operations[op].current.is_none() && running.audience == Audience::All {
+        if self.operations[op].current.is_none() && !matches!(running.audience, Audience::One(_)) {
             self.start(transition, op, running.view, call)?;
         }
         self.replica(node, &before.columns[column], replica)?;
@@ -179,6 +179,8 @@ impl<'a> Mapping<'a> {
     /// client's call.
     fn start(&mut self, transition: &Transition<'_>, op: usize, view: View, call: &Call) -> Checked {
         let (purpose, ballot) = match call {
+            // A reservation changes no row, and no result rests on it.
+            Call::Row(_, request) if request.reserved_kind().is_some() => return Ok(()),
             Call::Row(key, Request::Prepare { ballot, .. }) if *key == self.key => (Purpose::Request(op), *ballot),
             Call::Row(key, _) if *key == self.key => (Purpose::Request(op), Stamp::ZERO),
             Call::Pull(_) => (Purpose::Pull(op), Stamp::ZERO),

@@ -1,13 +1,14 @@
-//! `trellis-model refine`: checks that the code in `spec` takes only steps of the system that is proved.
+//! `trellis-model refine`: checks that the code in `spec` takes only steps of the systems that are proved.
 //!
 //! Each transition of a [world of rows](crate::worlds::rows) is mapped to a sequence of abstract steps, whose guards
-//! are evaluated as they are written in `trellis.sys`. The check fails at the first unjustified step, which is usually
-//! long before a client would see a wrong result. It is bounded, like every search of a world.
+//! are evaluated as they are written in `trellis.sys` and `once.sys`. The check fails at the first unjustified step,
+//! which is usually long before a client would see a wrong result. It is bounded, like every search of a world.
 
 mod execution;
 mod instance;
 mod mapping;
 pub mod mutants;
+mod once;
 mod premises;
 mod search;
 
@@ -27,6 +28,9 @@ use crate::search::check::Search;
 use crate::story::svg::Picture;
 use crate::worlds::rows::World;
 
+/// The systems that are checked by default.
+const SYSTEMS: [&str; 2] = ["trellis.sys", "once.sys"];
+
 /// The arguments of `refine`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -45,7 +49,7 @@ pub struct Arguments {
     /// Check only this mutant, and print its counterexample.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["size", "states", "walks"])]
     mutant: Option<String>,
-    /// The abstract system. The default is verification/proof/trellis.sys.
+    /// The abstract system. The default is trellis.sys and once.sys in verification/proof.
     #[arg(long, value_name = "FILE")]
     system: Option<PathBuf>,
     /// Write the counterexample to this file as a Mermaid sequence diagram.
@@ -58,13 +62,32 @@ pub struct Arguments {
 
 /// Runs the check and prints the results.
 pub fn refine(out: &mut impl Write, arguments: &Arguments) -> io::Result<Outcome> {
-    let default = super::file("trellis.sys");
-    let system = read(arguments.system.as_ref().unwrap_or(&default))?;
-    match &arguments.mutant {
-        Some(name) => check_one_mutant(out, &system, name, arguments),
-        None if arguments.mutants => check_all_mutants(out, &system),
-        None => check_sizes(out, &system, arguments),
+    let files = match &arguments.system {
+        Some(file) => vec![file.clone()],
+        None => SYSTEMS.map(super::file).into(),
+    };
+    let systems: Vec<System> = files.iter().map(|file| read(file)).collect::<io::Result<_>>()?;
+    if let Some(name) = &arguments.mutant {
+        return check_one_mutant(out, &systems, name, arguments);
     }
+    if arguments.mutants {
+        return check_all_mutants(out, &systems);
+    }
+    let mut outcome = None;
+    for (file, system) in files.iter().zip(&systems) {
+        let mut worlds = worlds(system);
+        worlds.retain(|(title, _)| title.contains(&arguments.size));
+        if !worlds.is_empty() && outcome != Some(Outcome::Otherwise) {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            outcome = Some(check_sizes(out, (&name, system), &worlds, arguments)?);
+        }
+    }
+    outcome.ok_or_else(|| {
+        io::Error::other(format!(
+            "no size within the scope of the proof matches `{}`; run `refine` without --size to see the titles",
+            arguments.size
+        ))
+    })
 }
 
 /// Reads a system, and rejects it if it has a fixed symbol that worlds do not interpret.
@@ -86,13 +109,13 @@ pub fn read(file: &Path) -> io::Result<System> {
     Ok(system)
 }
 
-/// The sizes of all claims that are within the scope of the proof, with their titles.
-pub fn worlds() -> Vec<(String, World)> {
+/// The sizes of all claims that are within the scope of a system, with their titles.
+pub fn worlds(system: &System) -> Vec<(String, World)> {
     let mut worlds = Vec::new();
     for claim in claim::all() {
         let is_of_rows = |size: &&Size| matches!(size.particulars, WorldConfig::Rows(_));
         for size in claim.sizes.iter().filter(is_of_rows) {
-            let world = size.world().filter(is_in_scope);
+            let world = size.world().filter(|world| is_in_scope(system, world));
             worlds.extend(world.map(|world| (format!("{} {}", claim.name, size.title()), world)));
         }
     }
@@ -112,19 +135,16 @@ pub fn check_mutant(system: &System, mutant: &Mutant) -> Option<Report> {
         walks: 20_000,
         audits: 0,
     };
-    let world = mutant.world().filter(is_in_scope)?;
+    let world = mutant.world().filter(|world| is_in_scope(system, world))?;
     Some(check(system, mutant.name, &world, limits, &mut Premises::default()))
 }
 
-fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Result<Outcome> {
-    let mut worlds = worlds();
-    worlds.retain(|(title, _)| title.contains(&arguments.size));
-    if worlds.is_empty() {
-        return Err(io::Error::other(format!(
-            "no size within the scope of the proof matches `{}`; run `refine` without --size to see the titles",
-            arguments.size
-        )));
-    }
+fn check_sizes(
+    out: &mut impl Write,
+    (name, system): (&str, &System),
+    worlds: &[(String, World)],
+    arguments: &Arguments,
+) -> io::Result<Outcome> {
     let limits = Limits {
         states: arguments.states,
         walks: arguments.walks,
@@ -134,7 +154,8 @@ fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> 
         return Err(io::Error::other("nothing would be checked; raise --states or --walks"));
     }
     let (mut transitions, mut used, mut premises) = (0, BTreeSet::new(), Premises::of(system));
-    for (title, world) in &worlds {
+    writeln!(out, "{name}:")?;
+    for (title, world) in worlds {
         let report = check(system, title, world, limits, &mut premises);
         if let Some(counterexample) = &report.counterexample {
             writeln!(out, "FAILS    {title}")?;
@@ -172,10 +193,24 @@ fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> 
     Ok(Outcome::AsClaimed)
 }
 
-fn check_all_mutants(out: &mut impl Write, system: &System) -> io::Result<Outcome> {
+/// Whether a system has the guard with this name, which is written `ACTION.GUARD`.
+pub fn has_guard(system: &System, rule: &str) -> bool {
+    let mut actions = system.actions.iter();
+    actions.any(|action| (action.guards.iter()).any(|guard| rule.split_once('.') == Some((&action.name, &guard.name))))
+}
+
+/// The system in which a mutant is expected to violate a guard, or else the first.
+fn system_for<'a>(systems: &'a [System], mutant: &str) -> &'a System {
+    let covered = mutants::COVERED.iter().find(|(name, _)| *name == mutant);
+    let expected = covered.and_then(|(_, rule)| systems.iter().find(|system| has_guard(system, rule)));
+    expected.unwrap_or(&systems[0])
+}
+
+fn check_all_mutants(out: &mut impl Write, systems: &[System]) -> io::Result<Outcome> {
     let mut caught = 0;
     for (name, guard) in mutants::COVERED {
-        let counterexample = check_mutant(system, &find_mutant(name)?).and_then(|report| report.counterexample);
+        let report = check_mutant(system_for(systems, name), &find_mutant(name)?);
+        let counterexample = report.and_then(|report| report.counterexample);
         match counterexample.map(|counterexample| counterexample.violation.rule) {
             Some(rule) if rule == *guard => {
                 caught += 1;
@@ -200,8 +235,13 @@ fn check_all_mutants(out: &mut impl Write, system: &System) -> io::Result<Outcom
     })
 }
 
-fn check_one_mutant(out: &mut impl Write, system: &System, name: &str, arguments: &Arguments) -> io::Result<Outcome> {
-    let report = check_mutant(system, &find_mutant(name)?).ok_or_else(|| {
+fn check_one_mutant(
+    out: &mut impl Write,
+    systems: &[System],
+    name: &str,
+    arguments: &Arguments,
+) -> io::Result<Outcome> {
+    let report = check_mutant(system_for(systems, name), &find_mutant(name)?).ok_or_else(|| {
         io::Error::other(format!(
             "the mutant {name} is outside the scope of the proof; run `mutants {name}` to check it against its claim"
         ))

@@ -2,7 +2,7 @@
 //! cover it.
 //!
 //! A [mutant](crate::parts::Mutant) is the protocol without one guard. A rule is written `ACTION.GUARD`, with the names
-//! in `verification/proof/trellis.sys`.
+//! in `trellis.sys` or `once.sys` in `verification/proof`.
 
 /// The claims whose mutants are listed here.
 pub const CLAIMS: [&str; 8] = ["C1", "C2", "C3", "C4", "C5", "C6", "C7", "C9"];
@@ -13,6 +13,8 @@ pub const COVERED: &[(&str, &str)] = &[
     ("read-below-quorum", "confirm.quorum"),
     ("no-write-back", "confirm.all_show_value"),
     ("write-back-below-quorum", "confirm.quorum"),
+    ("exposed-write-takes-effect-twice", "abandon.all_rejected"),
+    ("resent-write-takes-effect-twice", "abandon.all_rejected"),
     ("goes-back", "take.promise_kept"),
     ("write-ignores-promise", "take.promise_kept"),
     ("write-back-ignores-promise", "take.promise_kept"),
@@ -64,7 +66,10 @@ pub const COVERED: &[(&str, &str)] = &[
 
 /// The other mutants, and the property outside the proof that each one breaks. The model checker detects them.
 pub const NOT_COVERED: &[(&str, &str)] = &[
-    ("strict-write-retries", "a strict write takes effect at most once"),
+    (
+        "strict-write-retries",
+        "the strict write of an internal row takes no second stamp",
+    ),
     ("forgets-own-proposal", RETRIES),
     ("repeats-replaced-proposal", RETRIES),
     ("settle-renames", RETRIES),

@@ -7,8 +7,9 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 
 use stateright::Model;
 
-use super::execution::{Checked, Violation};
+use super::execution::{Checked, Execution, Violation};
 use super::mapping::{Mapping, Transition};
+use super::once::{self, OnceMapping};
 use super::premises::Premises;
 use crate::operations::script::Kind;
 use crate::operations::value::Key;
@@ -63,7 +64,37 @@ struct Path<'a> {
     /// The node in each column (replica slot) of the state. It changes when symmetry reduction sorts the columns.
     nodes: Vec<u64>,
     /// One abstract execution for each row.
-    mappings: Vec<Mapping<'a>>,
+    mappings: Vec<AnyMapping<'a>>,
+}
+
+/// The mapping to `trellis.sys` or to `once.sys`.
+#[derive(Clone)]
+enum AnyMapping<'a> {
+    Register(Mapping<'a>),
+    Once(OnceMapping<'a>),
+}
+
+impl<'a> AnyMapping<'a> {
+    fn new(system: &'a System, world: &World, initial: &State, key: Key) -> Checked<Self> {
+        match once::is_about_once(system) {
+            true => Ok(AnyMapping::Once(OnceMapping::new(system, world, key))),
+            false => Mapping::new(system, world, initial, key).map(AnyMapping::Register),
+        }
+    }
+
+    fn follow(&mut self, transition: &Transition<'_>) -> Checked {
+        match self {
+            AnyMapping::Register(mapping) => mapping.follow(transition),
+            AnyMapping::Once(mapping) => mapping.follow(transition),
+        }
+    }
+
+    fn execution(&self) -> &Execution<'a> {
+        match self {
+            AnyMapping::Register(mapping) => &mapping.execution,
+            AnyMapping::Once(mapping) => &mapping.execution,
+        }
+    }
 }
 
 /// The exploration of one world.
@@ -77,9 +108,12 @@ struct Search<'a> {
     premises: &'a mut Premises,
 }
 
-/// Whether the proof covers a world. It assumes durable, intact disks and elected layouts, and covers only operations
-/// on single rows.
-pub fn is_in_scope(world: &World) -> bool {
+/// Whether the proof of a system covers a world. It assumes durable, intact disks and elected layouts, and covers only
+/// operations on single rows.
+pub fn is_in_scope(system: &System, world: &World) -> bool {
+    if once::is_about_once(system) && !once::covers(world) {
+        return false;
+    }
     let mut kinds = world.script.ops().iter().map(|script_op| script_op.kind);
     let is_on_rows = !kinds.any(|kind| matches!(kind, Kind::List | Kind::DropBucket | Kind::Elect));
     let has_intact_disks = world.disks == Disks::Immediate && world.disk_loss == DiskLoss::Never;
@@ -119,7 +153,7 @@ impl<'a> Search<'a> {
         let mut starts = Vec::new();
         for (start, state) in self.world.init_states().into_iter().enumerate() {
             let keys = (0..self.world.script.keys()).map(Key);
-            let mappings = keys.map(|key| Mapping::new(self.system, &self.world, &state, key));
+            let mappings = keys.map(|key| AnyMapping::new(self.system, &self.world, &state, key));
             let mappings = mappings.collect::<Checked<_>>();
             let mut path = Path {
                 start,
@@ -170,7 +204,7 @@ impl<'a> Search<'a> {
     }
 
     fn observe(&mut self, path: &Path<'_>) {
-        (path.mappings.iter()).for_each(|mapping| self.premises.observe(&mapping.execution));
+        (path.mappings.iter()).for_each(|mapping| self.premises.observe(mapping.execution()));
     }
 
     fn enabled(&self, path: &Path<'_>) -> Vec<Action> {
@@ -193,10 +227,10 @@ impl<'a> Search<'a> {
             nodes: &path.nodes,
         };
         for mapping in &mut path.mappings {
-            let length = mapping.execution.run.length();
+            let length = mapping.execution().run.length();
             let followed = mapping.follow(&transition);
             followed.map_err(|violation| self.counterexample(path.start, &path.actions, violation))?;
-            let run = &mapping.execution.run;
+            let run = &mapping.execution().run;
             for name in run.actions().take(run.length() - length) {
                 if !self.report.actions.contains(name) {
                     self.report.actions.insert(name.to_owned());
@@ -213,7 +247,7 @@ impl<'a> Search<'a> {
     }
 
     fn audit(&self, path: &Path<'_>) -> SearchResult {
-        for execution in path.mappings.iter().map(|mapping| &mapping.execution) {
+        for execution in path.mappings.iter().map(AnyMapping::execution) {
             let mut facts = self.system.axioms.iter().chain(self.system.facts());
             if let Some(fact) = facts.find(|fact| !execution.run.holds(&execution.instance, &fact.formula)) {
                 let violation = Violation {
