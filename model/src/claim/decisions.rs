@@ -3,6 +3,7 @@
 
 use trellis_spec::flaw::Flaw;
 
+use super::holds::{race, race_mutant};
 use super::{Claim, Mutant, Size, WorldConfig};
 use crate::parts::size::large;
 use crate::search::check::Search;
@@ -70,8 +71,9 @@ pub(super) fn uploads() -> Claim {
         name: "uploads",
         sentence: "An aborted upload has no object, and the parts of an existing object are not collected. An \
                    acknowledged completion has the parts that it listed, and no unconditional completion writes the \
-                   object after it. A part replaces those that were acknowledged before it started. An upload expires \
-                   only after the idle period, and while no part is in flight.",
+                   object after it. Each request to complete an upload writes the object at most once. A part replaces \
+                   those that were acknowledged before it started. An upload expires only after the idle period, and \
+                   while no part is in flight.",
         source: "own",
         sizes: vec![
             size(Topic::Completion, "AaXGP", 649),
@@ -79,9 +81,15 @@ pub(super) fn uploads() -> Claim {
             size(Topic::Completion, "aBCXGP", 836),
             size(Topic::Completion, "AaEXGP", 2_116),
             size(Topic::Completion, "AaEFXGP", 6_567),
+            size(Topic::Completion, "RAXGP", 975),
+            size(Topic::Completion, "RaEXGP", 3_596),
+            race("Ca|Wb", 35_898),
+            race("OX:Ca|Wb", 0),
+            race("O:Ca|Wb|H", 72_390),
             size(Topic::IdleUpload, "TPX", 9_815),
             size(Topic::Parts, "PPP", 99),
             large(size(Topic::Completion, "AaBCEXGPD", 113_942)),
+            large(race("X:Ca|Cb", 342_666)),
             large(size(Topic::IdleUpload, "TPPX", 339_573)),
         ],
         mutants: vec![
@@ -96,6 +104,13 @@ pub(super) fn uploads() -> Claim {
             completion(Flaw::OneProofCoversUpload, "AaEXG"),
             completion(Flaw::LostUploadUnversioned, "AEFG"),
             completion(Flaw::LostUploadUnfenced, "AFG"),
+            race_mutant(Flaw::UnknownCompletionRenewed, "OX:Ca|Wb"),
+            Mutant::named(
+                "renewed-completion-writes-twice",
+                "A request that may have written the object does not claim the upload again.",
+                Flaw::UnknownCompletionRenewed,
+                completion(Flaw::UnknownCompletionRenewed, "R").size,
+            ),
             mutant(Flaw::PartsOrderedById, Topic::Parts, "PP"),
             idle(Flaw::PartDoesNotRenewUpload),
             idle(Flaw::IdleExpiryIgnoresParts),

@@ -256,8 +256,9 @@ pub(super) fn v4() -> Claim {
             mutant(Flaw::CurrentRowBelowVersion, "W|L;W", SKEWED, 938),
             mutant(Flaw::NullVersionListedOutsideWindow, "W;W;P", legacy(3, ORDERED), 0),
             mutant(Flaw::LongestSnapshotSetsBound, "W;W;L", short_scans, 0),
-            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", ORDERED, 134),
-            mutant(Flaw::OvertakenNullNotFenced, "CNM|W;L;L", TIMEOUTS, 1_018),
+            // A replica of 0.5.0 does not report the promise that would make a listing settle the null version.
+            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", UPGRADING, 0),
+            mutant(Flaw::OvertakenNullNotFenced, "CNM|W;L;L", TIMEOUTS, 1_093),
             mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 2_706),
         ],
     }
@@ -302,7 +303,8 @@ pub(super) fn v6() -> Claim {
     Claim {
         name: "V6",
         sentence: "The blocks of a version that is live, or can become live, are never proved dead, even if a restored \
-                   version shares them, or the attempt was recorded before the blocks were stored.",
+                   version shares them, or the attempt was recorded before the blocks were stored. The requests to \
+                   complete one multipart upload leave at most one version.",
         source: "own",
         sizes: vec![
             attempts("W+", 15_617),
@@ -311,6 +313,9 @@ pub(super) fn v6() -> Claim {
             attempts("WW", 22_960),
             attempts("LW", 1_817),
             attempts("LN", 392),
+            attempts("C+", 2_903),
+            attempts("CC", 41_322),
+            large(attempts("C+C", 0)),
             large(attempts("NW", 25_211)),
             large(attempts("LWN", 73_776)),
             large(attempts("WW+", 1_158_887)),
@@ -321,6 +326,12 @@ pub(super) fn v6() -> Claim {
             mutant(Flaw::ChangedLogRemoved, "W+"),
             mutant(Flaw::SharedSourceUnverified, "WW"),
             mutant(Flaw::SharedLegacyObjectCollected, "LW"),
+            Mutant::named(
+                "completion-sent-unlogged",
+                "A completion records its attempt, so that a retry of the request finds its version.",
+                Flaw::AttemptSentUnlogged,
+                mutant(Flaw::AttemptSentUnlogged, "CC").size,
+            ),
         ],
     }
 }
@@ -328,22 +339,31 @@ pub(super) fn v6() -> Claim {
 pub(super) fn v7() -> Claim {
     let stale = |flaw, script, seed| mutant(Guarantee::Linearizable, flaw, script, GATES, seed);
     let unlocks = |flaw, script, seed| mutant(Guarantee::Locked, flaw, script, legacy(3, GATES), seed);
+    let upgrading = Setup {
+        has_gates: true,
+        ..UPGRADING
+    };
     Claim {
         name: "V7",
         sentence: "While versioning is being enabled, and coordinators use stale bucket states, a read that starts after \
                    an acknowledged write returns it or a later one, and a locked null version is never replaced. An \
                    unacknowledged write may replace an unlocked null version at any later time, whatever its \
-                   condition. If versioning has been suspended, that can make an older version current.",
+                   condition. If versioning has been suspended, that can make an older version current. An unversioned \
+                   PUT that starts after a versioned request has finished is stored nowhere, unless a node of 0.5.0 \
+                   coordinates it.",
         source: "own",
         sizes: vec![
-            exhaustive("V|R", GATES, 3, 1_615),
-            exhaustive("W|Q;Q", legacy(3, GATES), 3, 545),
-            exhaustive("VNM|W", GATES, 2, 5_073),
-            walks("V;Q|W;R|Q;R", STALE, 13_729),
-            walks("VMN;Q|IMN;R|L", legacy(3, STALE), 34_065),
-            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 25_178),
+            exhaustive("V|R", GATES, 3, 4_249),
+            exhaustive("W|Q;Q", legacy(3, GATES), 3, 1_596),
+            exhaustive("VNM|W", GATES, 2, 16_358),
+            walks("V;Q|W;R|Q;R", STALE, 14_564),
+            walks("VMN;Q|IMN;R|L", legacy(3, STALE), 35_529),
+            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 22_615),
+            walks("R;V;Q|V|W;L", STALE, 0),
+            walks("V|W;V;R|N;L", legacy(3, upgrading), 0),
+            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 0),
             violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
-            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 6).expects(Exception::OlderVersionCurrent),
+            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 0).expects(Exception::OlderVersionCurrent),
             long_walks("V|N;R|W;D3;L", STALE, 1_022_189),
             long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 787_533),
         ],
@@ -353,7 +373,13 @@ pub(super) fn v7() -> Claim {
             stale(Flaw::UnversionedReadTrusted, "W;Q", 0),
             stale(Flaw::UnversionedSwapTrusted, "VNM|INM", 7),
             unlocks(Flaw::SuspendedWriteAdmitted, "Z;KN;N", 0),
-            unlocks(Flaw::NullVersionLockedOnQuorum, "Z;KN|V", 1),
+            unlocks(Flaw::NullVersionLockedOnQuorum, "Z;KN|V", 6),
+            Mutant::named(
+                "stale-put-reaches-a-minority",
+                "An unversioned PUT is offered only to replicas that complete a quorum without a versioned gate.",
+                Flaw::OffersUnreserved,
+                violation_search(Guarantee::Ordered, "R;V", GATES, 0),
+            ),
         ],
     }
 }

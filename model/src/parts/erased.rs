@@ -58,6 +58,7 @@ impl Subject {
             Subject::StaleCopy(world) => Box::new(Searchable(world, trail::search)),
             Subject::Lifecycle(world) => Box::new(Searchable(world, trail::search)),
             Subject::Holds(world) => Box::new(Searchable(world, trail::search)),
+            Subject::Reservations(world) => Box::new(Searchable(world, trail::search)),
             Subject::VersionSkips(world) => Box::new(Searchable(world, trail::search)),
             Subject::Decision(world) => Box::new(Searchable(world, trail::search)),
             Subject::Bench(case) => Box::new(case),

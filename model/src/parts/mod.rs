@@ -30,6 +30,7 @@ use crate::worlds::key_deletion::KeyWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::replica_step::ReplicaStepWorld;
+use crate::worlds::reservations::ReservationWorld;
 use crate::worlds::revocation::RevocationWorld;
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
@@ -121,6 +122,8 @@ pub enum WorldConfig {
     ReplicaStep,
     /// A read that is concurrent with writers that never stop.
     Holds,
+    /// Racing operations on replicas that enforce holds and reservations.
+    Reservations,
     /// A listing that skips deleted versions.
     VersionSkips,
     /// Decisions that are built on linearizable rows.
@@ -173,6 +176,8 @@ pub enum Subject {
     ReplicaStep(ReplicaStepWorld),
     /// A read beside writers that never stop.
     Holds(HoldWorld),
+    /// Racing operations on replicas that enforce holds and reservations.
+    Reservations(ReservationWorld),
     /// A listing that skips deleted versions.
     VersionSkips(SkipWorld),
     /// Decisions that are built on linearizable rows.
@@ -250,6 +255,7 @@ impl Subject {
             | Subject::ReplicaStep(_)
             | Subject::Lifecycle(_)
             | Subject::Holds(_)
+            | Subject::Reservations(_)
             | Subject::VersionSkips(_)
             | Subject::Decision(_)
             | Subject::Versions(_)
@@ -292,6 +298,7 @@ impl Size {
             WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
             WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
             WorldConfig::Holds => Subject::Holds(HoldWorld::new(self.script, flaw)),
+            WorldConfig::Reservations => Subject::Reservations(ReservationWorld::new(self.script, flaw)),
             WorldConfig::VersionSkips => Subject::VersionSkips(SkipWorld::new(self.script, flaw)),
             WorldConfig::Decision(topic) => Subject::Decision(DecisionWorld::new(topic, self.script, flaw)),
             WorldConfig::Attempts => Subject::Attempts(AttemptWorld::new(self.script, flaw)),
@@ -332,6 +339,7 @@ impl Size {
             | WorldConfig::ReplicaStep
             | WorldConfig::Lifecycle
             | WorldConfig::Holds
+            | WorldConfig::Reservations
             | WorldConfig::VersionSkips
             | WorldConfig::Decision(_)
             | WorldConfig::Attempts

@@ -64,6 +64,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Shares
         | WorldConfig::Lifecycle
         | WorldConfig::Holds
+        | WorldConfig::Reservations
         | WorldConfig::VersionSkips
         | WorldConfig::Decision(_)
         | WorldConfig::SoleReplica

@@ -18,6 +18,7 @@ mod key_store;
 pub mod lifecycle_pause;
 pub mod recovery;
 pub mod replica_step;
+pub mod reservations;
 pub mod revocation;
 mod row_store;
 pub mod rows;

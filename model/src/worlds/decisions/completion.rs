@@ -10,6 +10,7 @@
 //! | Letter | Actor |
 //! |---|---|
 //! | `A`, `a` | Completes the upload, through a node whose clock is ahead or behind. |
+//! | `R` | Like `a`, but its write can have an unknown outcome, and it can renew its claim once. |
 //! | `B` | Completes it with other parts. |
 //! | `C` | Completes it with `If-None-Match: *`. |
 //! | `X` | Aborts it. |
@@ -22,10 +23,10 @@ use std::collections::BTreeMap;
 
 use trellis_spec::block::{Dead, DeadOwner, Finding, Inquiry, UploadVerdict, upload_verdict};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Attempt, Content, OpId, Reply, Step};
+use trellis_spec::register::{Accepted, Attempt, Content, OnceOutcome, OpId, Reply, Step};
 use trellis_spec::row::{Address, BucketId, Completion, Upload, UploadId, UploadState, VersionId, VersionedKey};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::upload::{AbortStep, CompletionStep, FenceOutcome, state_after_fence};
+use trellis_spec::upload::{AbortStep, CompletionStep, FenceOutcome, renews_claim, state_after_fence};
 
 use super::key::{object, replica_sets};
 use super::{Action, Findings, System};
@@ -35,6 +36,7 @@ const ABORT_IS_FINAL: &str = "an aborted upload has no object";
 const KEEPS_PARTS: &str = "the parts of an existing object are not collected";
 const HAS_OWN_PARTS: &str = "an acknowledged completion has the parts that it listed";
 const IS_NOT_REPEATED: &str = "no unconditional completion writes the object after one was acknowledged";
+const WRITES_ONCE: &str = "a request writes the object at most once";
 const COMPLETED: &str = "a completion is acknowledged";
 const ABORTED: &str = "a completion is fenced and aborted";
 const COLLECTED: &str = "the parts are collected";
@@ -76,6 +78,10 @@ enum Progress {
     Waiting,
     /// Has claimed the upload. Holds the row that it wrote, and whether a failed condition reopens the upload.
     Claimed(Upload, bool),
+    /// About to renew its claim. Holds whether it has written the object.
+    Renewing(bool),
+    /// Has renewed its claim. Holds the row that it wrote, and whether it has written the object.
+    Renewed(Upload, bool),
     /// About to store this row, unless another request has taken over its claim.
     Recording(Upload),
     /// Running inquiries. Holds the upload's row as it was read, that row's writer, and the number of rows in which the
@@ -172,6 +178,23 @@ impl Rows {
         Some(UploadState::Completed(completion.clone()))
     }
 
+    /// The first write of a request that can renew its claim. With `is_unknown`, the request does not learn whether the
+    /// write has taken effect.
+    fn write_or_renew(&mut self, upload: Upload, is_unknown: bool, findings: &mut Findings) -> Progress {
+        let written = self.write('R', (&upload, false), findings);
+        let has_written = written.is_some();
+        let outcome = match written {
+            _ if is_unknown => OnceOutcome::Unknown,
+            Some(state) => return Progress::Recording(Upload { state, ..upload }),
+            None if self.is_versioned != upload.is_versioned() => OnceOutcome::Gated,
+            None => OnceOutcome::NoQuorum,
+        };
+        match renews_claim::<MutantRules>(outcome) {
+            true => Progress::Renewing(has_written),
+            false => Progress::Done,
+        }
+    }
+
     /// Runs the inquiry on the row with this index. Returns `None` if there is no further row.
     fn inquire(&mut self, upload: &Upload, index: usize, until: u64) -> Option<FenceOutcome> {
         let rows = upload.written_rows::<MutantRules>(&upload_address());
@@ -241,7 +264,7 @@ impl Rows {
 }
 
 impl System for Rows {
-    const INVARIANTS: &[&str] = &[ABORT_IS_FINAL, KEEPS_PARTS, HAS_OWN_PARTS, IS_NOT_REPEATED];
+    const INVARIANTS: &[&str] = &[ABORT_IS_FINAL, KEEPS_PARTS, HAS_OWN_PARTS, IS_NOT_REPEATED, WRITES_ONCE];
     const WITNESSES: &[&str] = &[COMPLETED, ABORTED, COLLECTED];
 
     fn new(_: &str, actors: usize) -> Self {
@@ -272,12 +295,31 @@ impl System for Rows {
             'P' | 'D' | 'E' => "client",
             _ => "completion",
         };
-        (name, 1)
+        (name, if letter == 'R' { 2 } else { 1 })
     }
 
-    fn step(&mut self, letter: char, Action { actor, .. }: Action, findings: &mut Findings) -> Option<&'static str> {
+    fn step(&mut self, letter: char, action: Action, findings: &mut Findings) -> Option<&'static str> {
+        let Action { actor, choice } = action;
         let description = match (std::mem::replace(&mut self.actors[actor], Progress::Done), letter) {
+            (Progress::Claimed(upload, _), 'R') => {
+                self.actors[actor] = self.write_or_renew(upload, choice == 1, findings);
+                ["write the object", "write the object, with an unknown outcome"][choice]
+            }
             (Progress::Done, _) => return None,
+            _ if choice > 0 => return None,
+            (Progress::Renewing(has_written), _) if self.writer == Some(actor) => {
+                self.claim(letter, actor, findings)?;
+                self.actors[actor] = Progress::Renewed(self.upload.clone(), has_written);
+                "renew the claim"
+            }
+            (Progress::Renewing(_), _) => return None,
+            (Progress::Renewed(upload, has_written), _) => {
+                if let Some(state) = self.write(letter, (&upload, false), findings) {
+                    findings.require(WRITES_ONCE, !has_written);
+                    self.actors[actor] = Progress::Recording(Upload { state, ..upload });
+                }
+                "write the object under the renewed claim"
+            }
             (Progress::Waiting, 'E') => {
                 self.is_versioned = true;
                 "enable versioning"

@@ -13,9 +13,11 @@ use trellis_spec::register::{
 };
 use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Condition, Outcome, Request, Response, RowId, Version};
+use trellis_spec::version::{Condition, Outcome, Request, Response, RowId, Version, VersionId};
 
+use super::VersionWorld;
 use super::script::{Expect, Kind, Object, Unversioned};
+use super::state::State;
 use crate::worlds::rules::MutantRules;
 
 /// The gate of every replica and coordinator in a world whose bucket was versioned before the script starts.
@@ -81,6 +83,34 @@ impl Sender {
             (Sender::Unversioned, Request::Row(row, request)) => (*row, Operation::Row(request)),
             (Sender::Unversioned, Request::Scan(_)) => unreachable!("only a versioned operation scans a key"),
         }
+    }
+}
+
+impl VersionWorld {
+    /// Whether no replica holds an unversioned PUT that started after a quorum had served a versioned request, and so
+    /// adopted the gate. A coordinator of release 0.5.0 does not guarantee that.
+    pub(super) fn rejects_stale_puts(&self, state: &State) -> bool {
+        let lines = &self.script.lines;
+        let has_set_gates = |op: usize| {
+            let has_result = !matches!(
+                state.calls[op].outcome(),
+                None | Some(Outcome::Unknown | Outcome::Unavailable)
+            );
+            has_result && !matches!(lines[op].kind, Kind::Unversioned(_))
+        };
+        let is_stale = |op: &usize| {
+            let mut earlier = (0..lines.len()).filter(|other| state.calls[*op].after & 1 << other != 0);
+            lines[*op].kind.writes_legacy() && !lines[*op].is_unreserved() && earlier.any(has_set_gates)
+        };
+        let is_stored = |op: usize| {
+            let rows = state
+                .replicas
+                .iter()
+                .filter_map(|replica| replica.cell(RowId::Version(VersionId::Null)));
+            let mut versions = rows.filter_map(|row| row.accepted.as_ref()?.content.live());
+            versions.any(|version| version.body.object() == Some(&Object(op as u8)))
+        };
+        !(0..lines.len()).filter(is_stale).any(is_stored)
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `W`, `N` | A writer of a stamped version, or of the null version |
 //! | `E` | In the first position: like `W`, but the writer records its attempt before its blocks are stored |
 //! | `+` | The writer retries under a higher stamp, regardless of what became of its previous attempt |
+//! | `C` | A request to complete a multipart upload. It sends its attempt only if all earlier ones are dead. A script has no other writers besides these, and `+` then follows only an attempt that no replica has stored. |
 //! | `L` | In the first position: the object is from before versioning |
 //!
 //! The request of an attempt reaches each replica at any later time or never, and each version can be deleted by ID.
@@ -24,7 +25,7 @@ use stateright::{Model, Property};
 
 use trellis_spec::block::{Dead, Finding};
 use trellis_spec::flaw::Flaw;
-use trellis_spec::register::{Accepted, Fetch};
+use trellis_spec::register::{Accepted, Fetch, OpId};
 use trellis_spec::row::Row;
 use trellis_spec::stamp::{Incarnation, Stamp};
 use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording, RecordingStep, must_read_log};
@@ -49,6 +50,8 @@ pub struct AttemptWorld {
     lines: Vec<Line>,
     is_legacy: bool,
     records_early: bool,
+    /// Whether the writers are requests to complete one multipart upload.
+    is_completion: bool,
     /// The versions that can be deleted.
     ids: Vec<VersionId>,
     missing_guard: Option<Flaw>,
@@ -66,10 +69,14 @@ struct Line {
 /// The progress of an attempt, which is recorded in the log before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
+    /// A completion has found this number of earlier attempts dead, in the log that this operation wrote.
+    Examining(Option<OpId>, usize),
     Recording(Recording),
     /// The attempt is in the log, but the blocks have no references yet.
     Storing,
     Sent,
+    /// Every recipient has rejected the attempt, and the writer has taken a new stamp.
+    Rejected,
     Abandoned,
 }
 
@@ -114,6 +121,7 @@ pub enum Action {
 impl AttemptWorld {
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let is_legacy = script.starts_with('L');
+        let is_completion = script.starts_with('C');
         let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
         let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
         for (index, letter) in (1..).zip(script.trim_start_matches('L').chars()) {
@@ -125,7 +133,7 @@ impl AttemptWorld {
             };
             lines.push(Line {
                 attempt: Attempt { id, stamp },
-                source: retried.map_or_else(|| latest.replace(id), |line| line.source),
+                source: (retried.map_or_else(|| latest.replace(id), |line| line.source)).filter(|_| !is_completion),
                 is_retry: retried.is_some(),
             });
             ids.extend((!ids.contains(&id)).then_some(id));
@@ -134,6 +142,7 @@ impl AttemptWorld {
             lines,
             is_legacy,
             records_early: script.starts_with('E'),
+            is_completion,
             ids,
             missing_guard,
         }
@@ -143,7 +152,8 @@ impl AttemptWorld {
         let mut recording = match state.attempts[index] {
             Progress::Recording(recording) => recording,
             Progress::Storing => return state.attempts[index] = Progress::Sent,
-            Progress::Sent | Progress::Abandoned => return,
+            Progress::Examining(log, dead) => return self.examine(state, index, excluded, (log, dead)),
+            Progress::Sent | Progress::Rejected | Progress::Abandoned => return,
         };
         let Line { attempt, source, .. } = self.lines[index];
         match (recording.step::<MutantRules>(), source) {
@@ -169,6 +179,44 @@ impl AttemptWorld {
             RecordingStep::Send => Progress::Sent,
             RecordingStep::Reject => Progress::Abandoned,
         };
+    }
+
+    /// Takes a step of a completion that checks the earlier attempts, and then appends its own to the unchanged log.
+    fn examine(&self, state: &mut State, index: usize, excluded: usize, (seen, dead): (Option<OpId>, usize)) {
+        let Line { attempt, is_retry, .. } = self.lines[index];
+        let read = state.log.read();
+        let writer = read.map(|read| read.op);
+        if is_retry {
+            // The log still ends with the writer's previous attempt, unless another request has changed it.
+            let previous = self.lines[index - 1].attempt;
+            let log = read.and_then(|read| read.content.live()?.attempt_log());
+            if log.and_then(|log| log.attempts.last()) == Some(&previous) && !state.replicas.has_row(previous.id) {
+                state.attempts[index - 1] = Progress::Rejected;
+                self.append_completion(state, index, excluded);
+            }
+            return;
+        }
+        if seen != writer {
+            return state.attempts[index] = Progress::Examining(writer, 0);
+        }
+        let log = read.and_then(|read| read.content.live()?.attempt_log());
+        let inquiries = log.map(|log| log.inquiries::<MutantRules>(&KEY.attempt_log(OBJECT)));
+        let Some(inquiry) = inquiries.and_then(|inquiries| inquiries.into_iter().nth(dead)) else {
+            return self.append_completion(state, index, excluded);
+        };
+        let incarnation = Incarnation(attempt.stamp.by.0 + 70);
+        let (finding, _) = state
+            .replicas
+            .inquire(excluded, incarnation, inquiry.row, inquiry.until);
+        state.attempts[index] = match finding {
+            Finding::Dead(_) => Progress::Examining(seen, dead + 1),
+            Finding::Alive(_) | Finding::NoQuorum => Progress::Abandoned,
+        };
+    }
+
+    fn append_completion(&self, state: &mut State, index: usize, excluded: usize) {
+        state.attempts[index] = Progress::Recording(Recording::new(Ownership::Own));
+        self.record(state, index, excluded);
     }
 
     fn collect_blocks(&self, state: &mut State, excluded: usize) {
@@ -232,7 +280,10 @@ impl Model for AttemptWorld {
             replicas: Replicas::new(self.is_legacy),
             log: Log::default(),
             attempts: (self.lines.iter())
-                .map(|line| Progress::Recording(Recording::new(ownership(line))))
+                .map(|line| match self.is_completion {
+                    true => Progress::Examining(None, 0),
+                    false => Progress::Recording(Recording::new(ownership(line))),
+                })
                 .collect(),
             deleted: 0,
             collection: None,
@@ -246,10 +297,12 @@ impl Model for AttemptWorld {
             for (index, progress) in state.attempts.iter().enumerate() {
                 let is_next = !self.lines[index].is_retry || state.attempts[index - 1] == Progress::Sent;
                 match progress {
-                    Progress::Recording(_) if is_next => actions.push(Action::Record(index, replica)),
+                    Progress::Examining(..) | Progress::Recording(_) if is_next => {
+                        actions.push(Action::Record(index, replica))
+                    }
                     Progress::Storing => actions.push(Action::Record(index, replica)),
                     Progress::Sent => actions.push(Action::Deliver(index, replica)),
-                    Progress::Recording(_) | Progress::Abandoned => {}
+                    Progress::Examining(..) | Progress::Recording(_) | Progress::Rejected | Progress::Abandoned => {}
                 }
             }
             let undeleted = (0..self.ids.len()).filter(|index| state.deleted & 1 << index == 0);
@@ -280,12 +333,16 @@ impl Model for AttemptWorld {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("no version outlives its blocks", |_, state: &State| {
-                state.blocks != Blocks::Dead || !state.replicas.can_return_a_version()
+                state.blocks != Blocks::Dead || state.replicas.readable_versions().is_empty()
+            }),
+            Property::always("an upload has at most one version", |world: &Self, state: &State| {
+                !world.is_completion || state.replicas.readable_versions().len() <= 1
             }),
             Property::sometimes(
                 "the blocks are collected after every attempt was sent",
                 |_, state: &State| {
-                    state.blocks == Blocks::Dead && state.attempts.iter().all(|attempt| *attempt == Progress::Sent)
+                    let was_sent = |attempt: &Progress| matches!(attempt, Progress::Sent | Progress::Rejected);
+                    state.blocks == Blocks::Dead && state.attempts.iter().all(was_sent)
                 },
             ),
         ]
@@ -303,7 +360,8 @@ impl Narrated for AttemptWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let writer = |(index, line): (usize, &Line)| {
             let progress = match state.attempts[index] {
-                Progress::Recording(_) => None,
+                Progress::Examining(..) | Progress::Recording(_) => None,
+                Progress::Rejected => Some("is rejected"),
                 Progress::Storing => Some("awaits its blocks"),
                 Progress::Sent => Some("is sent"),
                 Progress::Abandoned => Some("is abandoned"),
@@ -334,6 +392,9 @@ impl Narrated for AttemptWorld {
         vec![match action {
             Action::Record(index, _) if last.attempts[index] == Progress::Storing => {
                 Party::client(index).sends(BLOCK_COLLECTOR, "store the references")
+            }
+            Action::Record(index, excluded) if matches!(last.attempts[index], Progress::Examining(..)) => {
+                Party::client(index).sends(LOG, on_quorum("examine an earlier attempt, or append", excluded))
             }
             Action::Record(index, excluded) => {
                 let appends = matches!(last.attempts[index], Progress::Recording(recording)

@@ -6,6 +6,7 @@
 //! with the current revision of the lock, which makes earlier writers fail. See `docs/design/versioning.md`.
 //!
 //! `|` separates clients, and `;` the requests of one client. A script that starts with `A:` starts with an annotation.
+//! The compare-and-swap of a request that ends in `?` has an unknown outcome, whether or not it takes effect.
 //!
 //! | Letter | Request |
 //! |---|---|
@@ -14,15 +15,19 @@
 //! | `H`, `U` | Place or remove a legal hold. |
 //! | `V`, `C` | Set a retention period in governance or compliance mode. |
 
+mod fate;
+
+use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::{Accepted, Change, Content, Decision, OpId};
 use trellis_spec::row::{Gate, Row, Swap};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock};
+use trellis_spec::version::annotation::{Fate, Protection, Verdict, guard, rereads_lock};
 use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode, Retention};
 
+use self::fate::Doubt;
 use super::rules::{MutantRules, select_rules};
 use crate::story::elements::{Event, Party};
 use crate::story::narrated::{Lifeline, Narrated};
@@ -50,6 +55,17 @@ struct Request {
     kind: Kind,
     /// Whether its client sends it only after the previous request has returned.
     follows: bool,
+    /// Whether its compare-and-swap has an unknown outcome.
+    is_uncertain: bool,
+}
+
+/// The next step of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Action {
+    request: usize,
+    /// Whether another ballot has interfered. A compare-and-swap with an unknown outcome then has no effect, and a
+    /// settled value has a recent base.
+    is_preempted: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +81,7 @@ enum Response {
     Found(Option<Text>),
     Done,
     Denied,
+    Unknown,
 }
 
 /// The next step of a request. The operation ID is that of the value that the request has read.
@@ -75,6 +92,9 @@ enum Phase {
     Check(Protection, OpId),
     Seal(Protection, OpId),
     Swap(Protection, Option<OpId>),
+    Settle(Protection, Doubt),
+    /// Another client has superseded the change, which succeeds if the version is still unlocked.
+    Recheck(Protection),
     Returned(Response),
 }
 
@@ -94,6 +114,16 @@ impl State {
             return None;
         };
         Some(response)
+    }
+
+    /// Stores a text or a tombstone.
+    fn write(&mut self, op: OpId, text: Option<Text>) {
+        self.annotation = text.map(|text| (op, text));
+        for phase in &mut self.phases {
+            if let Phase::Settle(_, doubt) = phase {
+                doubt.on_write(op);
+            }
+        }
     }
 
     /// Whether a compare-and-swap succeeds for a writer that found this value.
@@ -123,7 +153,7 @@ impl AnnotationWorld {
         let mut requests = Vec::new();
         for client in script.trim_start_matches("A:").split('|') {
             for (position, letter) in client.split(';').enumerate() {
-                let kind = match letter {
+                let kind = match letter.trim_end_matches('?') {
                     "G" => Kind::Get,
                     "P" => Kind::Write(Some(requests.len()), Bypass::None),
                     "B" => Kind::Write(Some(requests.len()), Bypass::Governance),
@@ -133,8 +163,11 @@ impl AnnotationWorld {
                     "C" => retain(Mode::Compliance),
                     _ => unreachable!("unknown request {letter:?} in {script}"),
                 };
-                let follows = position > 0;
-                requests.push(Request { kind, follows });
+                requests.push(Request {
+                    kind,
+                    follows: position > 0,
+                    is_uncertain: letter.ends_with('?'),
+                });
             }
         }
         AnnotationWorld {
@@ -145,7 +178,7 @@ impl AnnotationWorld {
     }
 
     /// Runs the next step of a request, and returns its new phase.
-    fn step(&self, state: &mut State, request: usize) -> Option<Phase> {
+    fn step(&self, state: &mut State, Action { request, is_preempted }: Action) -> Option<Phase> {
         let fresh_id = OpId([request as u8 + 1; 16]);
         Some(match (state.phases[request], self.requests[request].kind) {
             (Phase::Start, Kind::Lock(change)) => Phase::Returned(match state.version.lock.changed(change, NOW_MS) {
@@ -179,28 +212,50 @@ impl AnnotationWorld {
                 }
             }
             (Phase::Seal(protection, op), _) => {
-                if let Some((stored_op, _)) = state.annotation.as_mut().filter(|(stored_op, _)| *stored_op == op) {
-                    *stored_op = protection.label(fresh_id);
+                if let Some((_, text)) = state.annotation.filter(|(stored_op, _)| *stored_op == op) {
+                    state.write(protection.label(fresh_id), Some(text));
                 }
                 Phase::Read(protection)
             }
             (Phase::Swap(protection, current), Kind::Write(text, _)) if state.admits(current) => {
-                state.annotation = text.map(|text| (protection.label(fresh_id), text));
-                Phase::Returned(Response::Done)
+                state.phases[request] = match self.requests[request].is_uncertain {
+                    true => Phase::Settle(protection, Doubt::new(state.annotation)),
+                    false => Phase::Returned(Response::Done),
+                };
+                if !is_preempted {
+                    state.write(protection.label(fresh_id), text);
+                }
+                state.phases[request]
             }
             (Phase::Swap(protection, _), _) => Phase::Read(protection),
-            (Phase::Check(..) | Phase::Returned(_), _) => return None,
+            (Phase::Settle(protection, doubt), Kind::Write(text, _)) => {
+                match doubt.fate(text, state.annotation, is_preempted) {
+                    Fate::Applied => Phase::Returned(Response::Done),
+                    Fate::Void => Phase::Read(protection),
+                    Fate::Superseded => Phase::Recheck(protection),
+                    Fate::Unknown => Phase::Returned(Response::Unknown),
+                }
+            }
+            (Phase::Recheck(protection), _) => match protection.was_unlocked::<MutantRules>(state.version, NOW_MS) {
+                true => Phase::Returned(Response::Done),
+                false => Phase::Returned(Response::Unknown),
+            },
+            (Phase::Check(..) | Phase::Settle(..) | Phase::Returned(_), _) => return None,
         })
     }
 
     /// Whether the requests that are not in `done` have a sequential order that explains their responses and the final
-    /// text.
+    /// text. A request with an unknown outcome takes effect once, or not at all.
     fn has_order(&self, state: &State, done: u8, lock: Lock, text: Option<Text>) -> bool {
         if done.count_ones() as usize == self.requests.len() {
             return text == state.annotation.map(|(_, text)| text);
         }
         let is_next = |request: &usize| done & (1 << request) == 0 && state.predecessors[*request] & !done == 0;
         (0..self.requests.len()).filter(is_next).any(|request| {
+            let is_unknown = state.response(request) == Some(Response::Unknown);
+            if is_unknown && self.has_order(state, done | (1 << request), lock, text) {
+                return true;
+            }
             let (response, lock, text) = match self.requests[request].kind {
                 Kind::Get => (Response::Found(text), lock, text),
                 Kind::Write(new_text, bypass) if text.is_none() || lock.permits_deletion(NOW_MS, bypass) => {
@@ -212,7 +267,8 @@ impl AnnotationWorld {
                     None => (Response::Denied, lock, text),
                 },
             };
-            state.response(request) == Some(response) && self.has_order(state, done | (1 << request), lock, text)
+            let is_explained = is_unknown || state.response(request) == Some(response);
+            is_explained && self.has_order(state, done | (1 << request), lock, text)
         })
     }
 
@@ -223,8 +279,7 @@ impl AnnotationWorld {
 
 impl Model for AnnotationWorld {
     type State = State;
-    /// The index of the request that takes a step.
-    type Action = usize;
+    type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
         vec![State {
@@ -235,19 +290,25 @@ impl Model for AnnotationWorld {
         }]
     }
 
-    fn actions(&self, state: &State, actions: &mut Vec<usize>) {
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         let is_sent = |request: &usize| !self.requests[*request].follows || state.response(request - 1).is_some();
-        actions.extend((0..self.requests.len()).filter(is_sent));
+        for request in (0..self.requests.len()).filter(is_sent) {
+            let action = |is_preempted| Action { request, is_preempted };
+            let is_in_race = matches!(state.phases[request], Phase::Swap(..) | Phase::Settle(..));
+            actions.push(action(false));
+            actions.extend((is_in_race && self.requests[request].is_uncertain).then_some(action(true)));
+        }
     }
 
-    fn next_state(&self, last: &State, request: usize) -> Option<State> {
+    fn next_state(&self, last: &State, action: Action) -> Option<State> {
         select_rules(self.missing_guard);
+        let request = action.request;
         let mut next = last.clone();
         if last.phases[request] == Phase::Start {
             let returned = (0..self.requests.len()).filter(|other| last.response(*other).is_some());
             next.predecessors[request] = returned.fold(0, |all, other| all | (1 << other));
         }
-        let phase = self.step(&mut next, request)?;
+        let phase = self.step(&mut next, action)?;
         next.phases[request] = phase;
         Some(next)
     }
@@ -298,6 +359,7 @@ impl Narrated for AnnotationWorld {
                 Response::Found(text) => format!("#{index} returns {}", describe_text(text)),
                 Response::Done => format!("#{index} succeeds"),
                 Response::Denied => format!("#{index} is denied"),
+                Response::Unknown => format!("#{index} has an unknown outcome"),
             });
             Lifeline::client(self.client(index), format!("#{index} {name}")).with_facts(result)
         };
@@ -312,15 +374,17 @@ impl Narrated for AnnotationWorld {
         clients.chain([version, annotation]).collect()
     }
 
-    fn messages(&self, last: &State, request: usize) -> Vec<Event> {
+    fn messages(&self, last: &State, Action { request, is_preempted }: Action) -> Vec<Event> {
         let client = Party::client(self.client(request));
         let (row, text) = match (last.phases[request], self.requests[request].kind) {
             (Phase::Start, Kind::Lock(_)) => (VERSION, "change the lock"),
             (Phase::Start, _) => (VERSION, "read the lock"),
             (Phase::Read(_), _) => (ANNOTATION, "read"),
-            (Phase::Check(..), _) => (VERSION, "check the lock"),
+            (Phase::Check(..) | Phase::Recheck(_), _) => (VERSION, "check the lock"),
             (Phase::Seal(..), _) => (ANNOTATION, "seal"),
+            (Phase::Swap(..), _) if is_preempted => (ANNOTATION, "compare and swap, without effect"),
             (Phase::Swap(..), _) => (ANNOTATION, "compare and swap"),
+            (Phase::Settle(..), _) => (ANNOTATION, "settle"),
             (Phase::Returned(_), _) => return vec![client.note(format!("#{request} has returned"))],
         };
         vec![client.sends(row, format!("#{request} {text}"))]
