@@ -44,7 +44,7 @@ pub enum Sabotage {
     EmptyPulls,
     /// A node that tries to purge tombstones receives confirmations from replicas that do not have them.
     FalseReports,
-    /// For a quarter of the stamps, replicas store a write but report a rejection, so its coordinator repeats it.
+    /// For a third of the stamps, replicas store a write but report a rejection, so its coordinator repeats it.
     FalseRejections,
 }
 
@@ -157,7 +157,7 @@ fn reject<V>(request: &Request<V>, reply: &mut Reply<V>) -> Option<()> {
         time: value.ballot.time + 1,
         ..value.ballot
     };
-    seen.time.is_multiple_of(4).then(|| *reply = Reply::Nack { seen })
+    seen.time.is_multiple_of(3).then(|| *reply = Reply::Nack { seen })
 }
 
 impl Display for Sabotage {

@@ -17,12 +17,14 @@ use tokio::sync::oneshot;
 use trellis_cluster::encode;
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
-use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic};
+use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
 use trellis_locks::Mutex;
 use trellis_model::worlds::rows::{ReplySummary, RequestSummary};
 use trellis_spec::layout::View;
 use trellis_spec::peer::CallReply;
-use trellis_spec::row::BlockReference;
+use trellis_spec::register::Reply;
+use trellis_spec::row::{BlockReference, Gate};
+use trellis_spec::stamp::Stamp;
 
 use subject::{Subject, describe_request, reference};
 
@@ -135,6 +137,21 @@ impl Interceptor {
         for message in sync_messages.filter(|message| !message.is_outdated && message.view.is_behind(view)) {
             message.is_outdated = true;
             respond(&message.responder, Ok(response(&CallReply::Failed)));
+        }
+    }
+
+    /// Rejects the undelivered copies of a node's request. The messages stay in flight.
+    pub(crate) fn reject_undelivered(&self, from: usize, request: RequestSummary) {
+        let rejection = CallReply::Row {
+            reply: Reply::Nack { seen: Stamp::ZERO },
+            gate: Gate::Open,
+        };
+        let mut state = self.state.lock();
+        for message in state.messages.values_mut() {
+            if message.path.0 == from && message.request == request && message.reply.is_none() {
+                message.is_outdated = true;
+                respond(&message.responder, Ok(response(&rejection)));
+            }
         }
     }
 
@@ -349,7 +366,11 @@ impl Network for InterceptedNetwork {
     }
 
     fn version(&self, peer: PeerId) -> Option<u16> {
-        self.network.version(peer)
+        // A coordinator would probe a failed replica, instead of sending the reservation that the interceptor grants.
+        match self.interceptor.is_over() {
+            true => self.network.version(peer),
+            false => Some(VERSION),
+        }
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {

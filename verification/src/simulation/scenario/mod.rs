@@ -17,6 +17,7 @@
 //! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
 //!   then passes, for all operations that time out in it.
 //! - The writes of a scenario reserve nothing. Every reservation therefore succeeds without reaching its replica.
+//!   They also take a second stamp once a majority has rejected the first, so the other replicas then seem to reject it.
 //! - A coordinator that gives up in the model crashes: its client gets no response, and its messages stay in flight.
 //! - Reads of a bucket's row and gate are not held, because the model's deletion already knows the bucket whereas a
 //!   node must read it. The contents of these rows are not compared. Scans of uploads, which the model does not have,
@@ -36,6 +37,7 @@ mod layouts;
 mod limits;
 mod purger;
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -145,6 +147,8 @@ struct Replay<'a> {
     plan: &'a ReplayPlan,
     simulation: Simulation,
     harness: Harness,
+    /// The number of replicas that have rejected the current stamp of each write.
+    rejections: BTreeMap<OpIndex, u8>,
 }
 
 impl<'a> Replay<'a> {
@@ -155,6 +159,7 @@ impl<'a> Replay<'a> {
             plan,
             simulation: simulation.clone(),
             harness,
+            rejections: BTreeMap::new(),
         })
     }
 
@@ -281,11 +286,23 @@ impl<'a> Replay<'a> {
         if reply != expected {
             return Err(format!("the model's replica replies {expected:?}, the node {reply:?}"));
         }
-        match delivery {
-            ReplyDelivery::AtOnce => self.harness.interceptor.release(id),
-            ReplyDelivery::NotYet => {}
+        if delivery == ReplyDelivery::AtOnce {
+            self.harness.interceptor.release(id);
+            if (request.kind, reply) == (RequestKind::Write, ReplySummary::Nack) {
+                self.count_rejection(op, request);
+            }
         }
         Ok(())
+    }
+
+    /// Lets a write take its next stamp once a majority has rejected it.
+    fn count_rejection(&mut self, op: OpIndex, request: RequestSummary) {
+        let count = self.rejections.entry(op).or_default();
+        *count += 1;
+        if *count > self.plan.replicas / 2 {
+            *count = 0;
+            self.harness.interceptor.reject_undelivered(self.sender(op), request);
+        }
     }
 
     /// Handles a node's request to itself. A syncing node pulls its own rows once its peers have had time to reply.
