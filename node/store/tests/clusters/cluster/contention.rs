@@ -1,8 +1,9 @@
-//! Contention between garbage collection and client writes to the same row.
+//! Contention between client writes and the garbage collection or the listings that settle the same row.
 //!
 //! To find out whether a version is *dead* (no row refers to it, and none can any more), the collector may have to
 //! *settle* the row: have its newest value accepted again under a new Paxos ballot.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,8 @@ use trellis_cluster::jobs::collector::is_dead;
 use trellis_cluster::replica::Payload;
 use trellis_cluster::{ClusterError, Swapped, Target};
 use trellis_link::Lane;
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::versions::{VersionBound, VersionScan};
 use trellis_spec::block::Finding;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Content, Fetch, OpId, Purpose, Reply, Request};
@@ -132,4 +135,40 @@ fn conditional_write_succeeds_if_only_the_collector_intervened() {
             .await;
         assert!(matches!(result, Ok(Swapped::Written(_))), "{result:?}");
     });
+}
+
+/// A failed conditional PUT of the null version leaves a promise on a quorum, and its version on at most a minority. Once
+/// a listing has shown a newer version without it, the null version's row must have a higher ballot.
+#[test]
+fn listing_of_versions_supersedes_the_promise_of_an_overtaken_null_version() {
+    for has_null_version in [false, true] {
+        Simulation::run(46, move |simulation| async move {
+            let cluster = Cluster::three_nodes(&simulation).await;
+            let (coordinator, body) = (&cluster.nodes[0].coordinator, Bytes::from_static(b"content"));
+            if has_null_version {
+                cluster.put(0, "object", &body).await.unwrap();
+            }
+            cluster.enable_versioning().await;
+            let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"object"));
+            let null_ballot = async || {
+                let found = coordinator.read_row(&target, Fetch::Metadata).await.unwrap();
+                found.accepted.map(|row| row.ballot).unwrap_or_default()
+            };
+            let ballot = coordinator.stamp(null_ballot().await);
+            for node in [0, 1] {
+                let purpose = Purpose::Settle;
+                let reply = cluster
+                    .request(node, &target, Request::Prepare { ballot, purpose })
+                    .await;
+                assert!(matches!(reply, Reply::Promise { .. }), "{reply:?}");
+            }
+            cluster.put_version("object", &body).await;
+            assert!(null_ballot().await < ballot);
+
+            let scan = VersionScan::new(String::new(), VersionBound::Key(Bound::Unbounded), 10);
+            let page = cluster.nodes[2].store.scan_versions(&cluster.bucket, scan).await;
+            assert_eq!(page.unwrap().entries.len(), 1 + usize::from(has_null_version));
+            assert!(null_ballot().await > ballot);
+        });
+    }
 }
