@@ -84,7 +84,7 @@ pub(super) fn uploads() -> Claim {
             size(Topic::Completion, "RAXGP", 975),
             size(Topic::Completion, "RaEXGP", 3_596),
             race("Ca|Wb", 35_898),
-            race("OX:Ca|Wb", 0),
+            race("OX:Ca|Wb", 6_710),
             race("O:Ca|Wb|H", 72_390),
             size(Topic::IdleUpload, "TPX", 9_815),
             size(Topic::Parts, "PPP", 99),

@@ -25,8 +25,8 @@ pub(super) fn claim() -> Claim {
         sizes: vec![
             size("WPH", Some(7_026)),
             race("W|W", 7_954),
-            race("O:Wa|Wb", 0),
-            race("O:Wa|Q", 0),
+            race("O:Wa|Wb", 1_352),
+            race("O:Wa|Q", 602),
             race("O:Wa|W|H", 29_011),
             race("O:W|Q|H", 23_536),
             race("Wa|Wb", 37_154),
