@@ -24,7 +24,7 @@ pub(super) fn claim() -> Claim {
         source: "own; a gate that is checked in the transaction that accepts a write",
         sizes: vec![
             Size::small("W|DROP", "available", 46_514, available).took(1),
-            Size::small("W|DROP", "once A", 7_000_001, |world| {
+            Size::small("W|DROP", "once A", 291_570, |world| {
                 available(world);
                 world.write_once("A");
             }),

@@ -57,10 +57,10 @@ pub(super) fn claim() -> Claim {
                 20_963,
                 |world| pulled(world, abc_then_ade),
             ),
-            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, 7_000_002, |world| {
+            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, 38_278, |world| {
                 once(world, corrupt_and_replaced)
             }),
-            Size::walk("W;R|W;R", "once AB-, one corrupt row, A of 0.5.0", 1_500, 7_000_003, |world| {
+            Size::walk("W;R|W;R", "once AB-, one corrupt row, A of 0.5.0", 1_500, 25_402, |world| {
                 once(world, corrupt_and_replaced);
                 world.old_replicas = vec![0];
             }),

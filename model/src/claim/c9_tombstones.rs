@@ -58,10 +58,10 @@ pub(super) fn claim() -> Claim {
                 c6_transition::available(world, ab_a_ab)
             })
             .took(1),
-            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, 7_000_004, |world| {
+            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, 51_059, |world| {
                 c6_transition::once(world, available)
             }),
-            Size::walk("W;R|DEL;R|INM", "once AB-, ABC, then BCD", 1_500, 7_000_005, |world| {
+            Size::walk("W;R|DEL;R|INM", "once AB-, ABC, then BCD", 1_500, 124_481, |world| {
                 c6_transition::once(world, abc_then_bcd)
             }),
             Size::walk("W|DEL;R", "available, ABC, then BCD", 3_000, 141_724, |world| {

@@ -76,17 +76,17 @@ pub(crate) fn claim() -> Claim {
                 available(world, abc_abd_abc)
             })
             .took(1),
-            Size::small("W|W", "once AA, A, then B", 7_000_009, |world| {
+            Size::small("W|W", "once AA, A, then B", 25_674, |world| {
                 a_then_b(world);
                 c3::once(world, "AA");
             }),
-            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, 7_000_010, |world| {
+            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, 115_532, |world| {
                 once(world, abc_then_bcd)
             }),
-            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, 7_000_011, |world| {
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, 112_888, |world| {
                 once(world, abc_then_ade)
             }),
-            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, 7_000_012, |world| {
+            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, 123_348, |world| {
                 once(world, abc_bcd_cde)
             }),
             Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),

@@ -28,7 +28,7 @@ pub(crate) fn claim() -> Claim {
         sizes: vec![
             Size::small("W;R", EITHER_FILLS, 17_508, a_then_b),
             Size::walk("W|INM|RR", "ABC, then BCD, any fills", 300, 21_566, abc_then_bcd),
-            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, 7_000_013, |world| {
+            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, 20_245, |world| {
                 once(world, abc_then_bcd)
             }),
             Size::walk("W;LIST|DROP", "ABC, then BCD, any fills", 200, 13_191, abc_then_bcd),

@@ -22,11 +22,11 @@ pub(crate) fn claim() -> Claim {
              response.",
         source: "Attiya, Bar-Noy, Dolev 1995; the reservation is our own",
         sizes: vec![
-            Size::small("W|W", "once AB", 7_000_016, |world| once(world, "AB")),
-            Size::small("W|R;W;R", "once AB, two replicas, resends", 7_000_017, two_replicas),
-            Size::small("W|R;W;R", "once AB, C dead, resends", 7_000_018, one_dead),
-            Size::small("W;R|W", "once AB", 7_000_019, |world| once(world, "AB")),
-            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 7_000_020, contended),
+            Size::small("W|W", "once AB", 2_676, |world| once(world, "AB")),
+            Size::small("W|R;W;R", "once AB, two replicas, resends", 10_446, two_replicas),
+            Size::small("W|R;W;R", "once AB, C dead, resends", 15_166, one_dead),
+            Size::small("W;R|W", "once AB", 115_564, |world| once(world, "AB")),
+            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 50_750, contended),
             Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 7_000_021, |world| {
                 contended(world);
                 world.silent = vec![2];
