@@ -29,10 +29,10 @@ const WALK_COMPARISONS: u8 = 8;
 
 pub(super) fn l1() -> Claim {
     let mut sizes = vec![
-        exhaustive(with_local_reads(world("W:W", Fixed, [3, 0], &[]), 1), 1, 1_235),
+        exhaustive(with_local_reads(world("W:W", Fixed, [3, 0], &[]), 1), 1, 1_263),
         exhaustive(with_local_reads(world("W:IM", Fixed, [3, 0], &[]), 1), 2, 3_873),
-        exhaustive(with_local_reads(world("W|INM", Fixed, [3, 0], &[Skew]), 0), 2, 888),
-        exhaustive(with_local_reads(world("W|R", Fixed, [3, 0], &[Versioned]), 0), 4, 101),
+        exhaustive(with_local_reads(world("W|INM", Fixed, [3, 0], &[Skew]), 0), 2, 939),
+        exhaustive(with_local_reads(world("W|R", Fixed, [3, 0], &[Versioned]), 0), 4, 127),
         large(exhaustive(
             with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 1),
             1,
@@ -61,7 +61,7 @@ pub(super) fn l1() -> Claim {
     ];
     sizes.extend(walks(
         with_local_reads(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
-        8_389,
+        8_117,
         111_978,
     ));
     sizes.extend(walks(
@@ -69,7 +69,7 @@ pub(super) fn l1() -> Claim {
             world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        8_493,
+        8_410,
         117_007,
     ));
     sizes.extend(walks(
@@ -85,7 +85,7 @@ pub(super) fn l1() -> Claim {
             world("V;Q|W;R|DN", Fixed, [3, 0], &[Legacy, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        7_646,
+        7_614,
         106_368,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Chosen, flaw, world, seed);
@@ -114,7 +114,7 @@ pub(super) fn l1() -> Claim {
             mutant(
                 Flaw::DifferingRowConfirmed,
                 with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
-                461,
+                588,
             ),
             mutant(
                 Flaw::UnconfirmedVersionServed,
@@ -148,14 +148,14 @@ pub(super) fn l1() -> Claim {
 
 pub(super) fn l2() -> Claim {
     let mut sizes = vec![
-        exhaustive(with_local_reads(world("W", Split, [1, 1], &[]), 2), 1, 12_361),
-        exhaustive(with_local_reads(world("W:DEL", Split, [1, 1], &[Purges]), 1), 1, 10_782),
+        exhaustive(with_local_reads(world("W", Split, [1, 1], &[]), 2), 1, 18_530),
+        exhaustive(with_local_reads(world("W:DEL", Split, [1, 1], &[Purges]), 1), 1, 13_021),
         exhaustive(
             with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 1),
             4,
             4_061,
         ),
-        exhaustive(with_local_reads(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 242),
+        exhaustive(with_local_reads(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 472),
         large(exhaustive(
             with_local_reads(world("W;DEL", Fixed, [3, 0], &[Purges]), 1),
             1,
@@ -164,7 +164,7 @@ pub(super) fn l2() -> Claim {
     ];
     sizes.extend(walks(
         with_local_reads(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        11_254,
+        11_008,
         149_031,
     ));
     sizes.extend(walks(
@@ -172,12 +172,12 @@ pub(super) fn l2() -> Claim {
             world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]),
             WALK_COMPARISONS,
         ),
-        11_654,
+        11_595,
         155_734,
     ));
     sizes.extend(walks(
         with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        10_813,
+        10_296,
         142_295,
     ));
     sizes.extend(walks(
@@ -185,7 +185,7 @@ pub(super) fn l2() -> Claim {
             world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        10_918,
+        10_535,
         148_087,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Fresh, flaw, world, seed);
@@ -204,7 +204,7 @@ pub(super) fn l2() -> Claim {
             mutant(
                 Flaw::StalenessFromComparisonEnd,
                 with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
-                31,
+                59,
             ),
             mutant(
                 Flaw::ComparisonOutlivesFence,
@@ -249,7 +249,7 @@ pub(super) fn l3() -> Claim {
     )];
     sizes.extend(walks(
         with_local_reads(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
-        8_663,
+        8_478,
         119_277,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Offline, flaw, world, seed);
@@ -269,13 +269,13 @@ pub(super) fn l3() -> Claim {
 
 pub(super) fn l4() -> Claim {
     let mut sizes = vec![
-        exhaustive(with_local_reads(world("W;DEL;R", Fixed, [3, 0], &[Purges]), 0), 1, 444),
+        exhaustive(with_local_reads(world("W;DEL;R", Fixed, [3, 0], &[Purges]), 0), 1, 449),
         exhaustive(
             with_local_reads(world("W:DEL;R", Fixed, [1, 0], &[Purges, SourceLayout]), 1),
             1,
-            10_025,
+            10_129,
         ),
-        exhaustive(with_local_reads(world("W;DEL", Fixed, [3, 0], &[]), 1), 1, 17_706),
+        exhaustive(with_local_reads(world("W;DEL", Fixed, [3, 0], &[]), 1), 1, 20_938),
         large(exhaustive(
             with_local_reads(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0),
             1,
@@ -287,7 +287,7 @@ pub(super) fn l4() -> Claim {
             world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
             WALK_COMPARISONS,
         ),
-        10_396,
+        10_403,
         141_798,
     ));
     sizes.extend(walks(
@@ -300,7 +300,7 @@ pub(super) fn l4() -> Claim {
             ),
             WALK_COMPARISONS,
         ),
-        6_522,
+        6_562,
         90_825,
     ));
     sizes.extend(walks(
@@ -308,7 +308,7 @@ pub(super) fn l4() -> Claim {
             world("W:A0;R|M|W;R", Fixed, [3, 0], &[Versioned, Everything]),
             WALK_COMPARISONS,
         ),
-        11_014,
+        10_243,
         146_643,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Session, flaw, world, seed);
@@ -331,7 +331,7 @@ pub(super) fn l4() -> Claim {
             mutant(
                 Flaw::MissingRowResetsToken,
                 with_local_reads(world("W:DEL;R", Fixed, [3, 0], &[Purges, SourceLayout]), 0),
-                1_168,
+                5_174,
             ),
             mutant(
                 Flaw::ComparedTombstoneConfirmed,
@@ -346,11 +346,11 @@ pub(super) fn a2() -> Claim {
     let mut sizes = vec![exhaustive(
         with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 0),
         2,
-        146,
+        286,
     )];
     sizes.extend(walks(
         with_local_reads(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        11_413,
+        10_524,
         150_130,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Immutable, flaw, world, seed);

@@ -53,27 +53,27 @@ pub(super) enum With {
 
 pub(super) fn s1() -> Claim {
     let mut sizes = vec![
-        exhaustive(world("W|R", Split, [1, 1], &[Delays]), 1, 17_609),
+        exhaustive(world("W|R", Split, [1, 1], &[Delays]), 1, 38_977),
         exhaustive(world("W:IM", Split, [1, 1], &[]), 2, 1_587),
-        exhaustive(world("W:IM|W", Split, [1, 1], &[Skew]), 1, 17_433),
-        exhaustive(world("W", Chain, [1, 1], &[]), 2, 3_867),
-        exhaustive(world("W", Merge, [1, 1], &[TwoMovers]), 1, 5_236),
-        exhaustive(world("W", Merge, [1, 1], &[Crashes]), 1, 1_812),
-        exhaustive(world("W", Split, [3, 1], &[]), 1, 54_099),
+        exhaustive(world("W:IM|W", Split, [1, 1], &[Skew]), 1, 24_888),
+        exhaustive(world("W", Chain, [1, 1], &[]), 2, 5_161),
+        exhaustive(world("W", Merge, [1, 1], &[TwoMovers]), 1, 6_716),
+        exhaustive(world("W", Merge, [1, 1], &[Crashes]), 1, 1_939),
+        exhaustive(world("W", Split, [3, 1], &[]), 1, 172_759),
         exhaustive(world("W:IM", Split, [1, 3], &[]), 1, 23_821),
-        exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 7_000_028),
-        exhaustive(world("W", Split, [1, 1], &[DestinationLayout]), 1, 58_268),
+        exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 15_690),
+        exhaustive(world("W", Split, [1, 1], &[DestinationLayout]), 1, 112_836),
         large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 171_221)),
     ];
     let walked = [
-        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), 21_469, 284_810),
+        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), 20_508, 284_810),
         walks(
             world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
-            20_243,
+            19_785,
             269_716,
         ),
-        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything]), 17_579, 229_193),
-        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything]), 15_014, 193_360),
+        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything]), 16_951, 229_193),
+        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything]), 13_960, 193_360),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -90,13 +90,13 @@ pub(super) fn s1() -> Claim {
             mutant(Flaw::JointSkipsDestination, world("W", Split, [1, 1], &[]), 64),
             mutant(Flaw::SecondPassSkipped, world("W", Split, [1, 1], &[]), 100),
             mutant(Flaw::TransferBelowQuorum, world("W", Split, [3, 1], &[]), 2),
-            mutant(Flaw::TransferBeyondBound, world("W|W@1", Split, [3, 1], &[]), 34),
+            mutant(Flaw::TransferBeyondBound, world("W|W@1", Split, [3, 1], &[]), 63),
             mutant(Flaw::CopyBelowQuorum, world("W", Split, [1, 3], &[]), 1),
             mutant(Flaw::TombstoneNotCopied, world("W:DEL", Split, [1, 1], &[]), 4),
             mutant(
                 Flaw::MoveIgnoresPromises,
                 world("W:W|R|IM", Split, [3, 3], &[Opening(MINORITY_PROPOSAL)]),
-                487,
+                541,
             ),
             mutant(Flaw::UnsettledRowSkipped, world("W", Split, [3, 1], &[]), 3),
             mutant(Flaw::RepairBypassesMap, world("W:R", Split, [1, 3], &[Repairs]), 455),
@@ -107,10 +107,10 @@ pub(super) fn s1() -> Claim {
 
 pub(super) fn s2() -> Claim {
     let mut sizes = vec![
-        exhaustive(world("W|DEL", Split, [1, 1], &[Skew, Purges]), 1, 19_042),
-        exhaustive(world("W|GC", Split, [1, 1], &[Purges]), 1, 21_911),
-        exhaustive(world("W:DEL", Shift, [1, 1], &[Purges]), 1, 8_091),
-        exhaustive(world("W:DEL", Split, [1, 3], &[Purges]), 1, 35_371),
+        exhaustive(world("W|DEL", Split, [1, 1], &[Skew, Purges]), 1, 35_004),
+        exhaustive(world("W|GC", Split, [1, 1], &[Purges]), 1, 36_171),
+        exhaustive(world("W:DEL", Shift, [1, 1], &[Purges]), 1, 8_755),
+        exhaustive(world("W:DEL", Split, [1, 3], &[Purges]), 1, 76_144),
         exhaustive(
             world(
                 "W:DEL",
@@ -119,14 +119,14 @@ pub(super) fn s2() -> Claim {
                 &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)],
             ),
             2,
-            7_266,
+            8_914,
         ),
     ];
     let walked = [
-        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything]), 13_572, 180_600),
+        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything]), 12_726, 180_600),
         walks(
             world("W|INM;DEL|R|GC", Split, [3, 3], &[Faults, Purges, Repairs]),
-            19_046,
+            18_403,
             253_566,
         ),
     ];
@@ -157,7 +157,7 @@ pub(super) fn s2() -> Claim {
                     [1, 1],
                     &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)],
                 ),
-                2_349,
+                2_465,
             ),
             mutant(Flaw::FloorNotInherited, world("W|GC", Split, [1, 1], &[Purges]), 2),
             mutant(Flaw::HeaderFloorNotAdopted, world("W|GC", Split, [1, 1], &[Purges]), 2),
@@ -169,22 +169,22 @@ pub(super) fn s2() -> Claim {
 
 pub(super) fn s3() -> Claim {
     let mut sizes = vec![
-        exhaustive(world("W;W@1:DEL@1|LIST", UpperSplit, [1, 1], &[]), 2, 5_814),
-        exhaustive(world("W@1|DROP", UpperSplit, [1, 1], &[]), 2, 3_475),
-        exhaustive(world("W|DROP", Merge, [1, 1], &[]), 2, 4_672),
+        exhaustive(world("W;W@1:DEL@1|LIST", UpperSplit, [1, 1], &[]), 2, 7_441),
+        exhaustive(world("W@1|DROP", UpperSplit, [1, 1], &[]), 2, 4_290),
+        exhaustive(world("W|DROP", Merge, [1, 1], &[]), 2, 5_624),
     ];
     let walked = [
         walks(
             world("W;W@1:DEL|DEL@1;W@1|LIST;LIST", Shift, [3, 3], &[Everything]),
-            21_588,
+            20_960,
             284_995,
         ),
         walks(
             world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything]),
-            19_941,
+            17_037,
             259_610,
         ),
-        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_824, 236_963),
+        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 15_956, 236_963),
         walks(
             world(
                 "W:DEL|DROP;INM;R;LIST",
@@ -192,7 +192,7 @@ pub(super) fn s3() -> Claim {
                 [3, 0],
                 &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
             ),
-            3_486,
+            3_471,
             37_192,
         ),
     ];
@@ -221,26 +221,26 @@ pub(super) fn s3() -> Claim {
 }
 
 pub(super) fn s4() -> Claim {
-    let stale_put = world("Z;KN|V", Fixed, [3, 0], &[Legacy, SourceLayout]);
+    let stale_put = world("Z;KN|V!", Fixed, [3, 0], &[Legacy, SourceLayout]);
     let options = [Legacy, SourceLayout, TwoMovers, Opening(STALLED_READER_OF_X0)];
     let stale_write_back = world("Z;KN|Q|V", Fixed, [3, 0], &options);
     let mut sizes = vec![
-        exhaustive(world("W|R", Split, [1, 1], &[Versioned]), 8, 13_400),
+        exhaustive(world("W|R", Split, [1, 1], &[Versioned]), 8, 14_872),
         exhaustive(world("INM", Split, [1, 1], &[Versioned]), 5, 5_139),
         exhaustive(world("W:D0", Split, [1, 1], &[Versioned]), 5, 6_818),
         exhaustive(world("W:K0;D0", Split, [1, 1], &[Versioned]), 2, 7_683),
-        exhaustive(world("W", Split, [1, 3], &[Versioned]), 4, 10_971),
-        exhaustive(world("W|V", Split, [1, 1], &[Versioned]), 8, 4_289),
+        exhaustive(world("W", Split, [1, 3], &[Versioned]), 4, 26_841),
+        exhaustive(world("W|V", Split, [1, 1], &[Versioned]), 8, 8_150),
     ];
     let walked = [
         walks(
             world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
-            19_991,
+            20_070,
             275_194,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything]),
-            19_195,
+            18_927,
             253_502,
         ),
         walks(
@@ -250,7 +250,7 @@ pub(super) fn s4() -> Claim {
                 [3, 3],
                 &[Versioned, Faults, Purges, Repairs],
             ),
-            22_802,
+            20_579,
             303_642,
         ),
         walks(
@@ -260,17 +260,17 @@ pub(super) fn s4() -> Claim {
         ),
         walks(
             world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs]),
-            12_364,
+            12_387,
             168_572,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs]),
-            21_545,
+            20_677,
             283_210,
         ),
         walks(
             world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs]),
-            12_540,
+            12_002,
             169_251,
         ),
     ];
@@ -285,7 +285,7 @@ pub(super) fn s4() -> Claim {
     };
     sizes.extend([
         long(stale_put),
-        deep(stale_write_back, 10_000, 5_000, 61_855),
+        deep(stale_write_back, 10_000, 5_000, 61_396),
         long(stale_write_back),
     ]);
     Claim {
@@ -333,14 +333,14 @@ pub(super) fn full_replicas() -> (Vec<Size>, Mutant) {
         ],
     );
     let sizes = [
-        walks(proposal, 22_467, 299_505),
-        walks(write, 23_115, 307_537),
-        walks(version, 19_341, 262_027),
+        walks(proposal, 22_111, 299_505),
+        walks(write, 23_061, 307_537),
+        walks(version, 17_678, 262_027),
     ];
     let unfenced = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(ALL_UNSTORED)]);
     let mutant = Mutant {
         name: "joint-unstored-vote-counts",
-        ..mutant(Flaw::UnstoredVoteCounts, unfenced, 14)
+        ..mutant(Flaw::UnstoredVoteCounts, unfenced, 26)
     };
     (sizes.into_iter().flatten().collect(), mutant)
 }

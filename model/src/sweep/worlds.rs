@@ -225,6 +225,7 @@ pub(super) static WORLDS: &[SweptWorld] = &[
             preludes: &[NO_PRELUDE, LOCK_NULL],
             operations: &[
                 ("V", &[StaleClients]),
+                ("V!", &[StaleClients]),
                 ("Q", &[StaleClients]),
                 ("W", &[]),
                 ("R", &[]),

@@ -315,8 +315,11 @@ fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     };
     let (new, stamp) = (NewVersion::unlocked(Body::Object(row)), Stamp::new(5, 1));
     let create = |command| Operation::<Row, IsAbsent, Sound>::new(command, sets(), OpId([1; 16]), u64::MAX);
-    let Step::Send { request: put, .. } = create(Command::Put(new.clone())).on(Input::Start(stamp)) else {
-        panic!("a PUT should start with its write")
+    let sole_replica = ReplicaSets::new(vec![vec![NODES[0]]]);
+    let mut first_put =
+        Operation::<Row, IsAbsent, Sound>::new(Command::Put(new.clone()), sole_replica, OpId([1; 16]), u64::MAX);
+    let Step::Send { request: put, .. } = first_put.on(Input::Start(stamp)) else {
+        panic!("a PUT to a sole replica should start with its write")
     };
     let (empty, mut written) = (KeyRows::<Row>::default(), KeyRows::default());
     written.serve::<Sound>(Stamp::ZERO, 0, &put);

@@ -93,12 +93,20 @@ fn claim_about_rows() -> Claim {
             Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, 62_398, |world| {
                 once(world, minority_replaced)
             }),
-            Size::walk("W;R|W;R", "once AB-, ABC, then ADE, B and C lost", 1_500, 43_135, |world| {
-                once(world, majority_replaced)
-            }),
-            Size::walk("W;R|W;R|W", "once AB-, ABC, then A, B and C lost", 1_500, 31_350, |world| {
-                once(world, sole_survivor)
-            }),
+            Size::walk(
+                "W;R|W;R",
+                "once AB-, ABC, then ADE, B and C lost",
+                1_500,
+                43_135,
+                |world| once(world, majority_replaced),
+            ),
+            Size::walk(
+                "W;R|W;R|W",
+                "once AB-, ABC, then A, B and C lost",
+                1_500,
+                31_350,
+                |world| once(world, sole_survivor),
+            ),
             Size::breadth_first("W;R", "A, then B, then C, B lost", survivor_in_retired_layout)
                 .expects(Exception::ForceDuringTransition),
             Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),

@@ -28,9 +28,13 @@ pub(crate) fn claim() -> Claim {
         sizes: vec![
             Size::small("W;R", EITHER_FILLS, 17_508, a_then_b),
             Size::walk("W|INM|RR", "ABC, then BCD, any fills", 300, 21_566, abc_then_bcd),
-            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, 20_245, |world| {
-                once(world, abc_then_bcd)
-            }),
+            Size::walk(
+                "W;R|DEL;R|W",
+                "once AB-, ABC, then BCD, any fills",
+                300,
+                20_245,
+                |world| once(world, abc_then_bcd),
+            ),
             Size::walk("W;LIST|DROP", "ABC, then BCD, any fills", 200, 13_191, abc_then_bcd),
             Size::walk("INM;R|IM|W", "ABC, BCD, CDE, any fills", 200, 22_108, |world| {
                 filling(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]], &[0, 1, 2, 3, 4]);

@@ -123,11 +123,20 @@ impl ShardWorld {
     }
 
     pub(super) fn has_finished(&self, state: &State) -> bool {
+        let has_result = |op| {
+            (state.history.is_definite(op)).is_some_and(|is_definite| is_definite || self.is_preempted_by_opening(op))
+        };
         let mut partitions = self.partitions.iter().zip(state.views);
         state.moves == self.setup.moves.plan().len()
             && state.map().current_move().is_none()
             && partitions.all(|(partition, view)| !partition.changes() || view == View::New)
-            && (0..self.operations()).all(|op| state.history.is_definite(op) == Some(true))
+            && (0..self.operations()).all(has_result)
+    }
+
+    /// Whether the opening offers the write of an operation, and then lets a sync settle the row. Such a write cannot
+    /// reach a quorum, and must not take a second stamp, so its outcome is always unknown.
+    fn is_preempted_by_opening(&self, op: usize) -> bool {
+        self.setup.has_full_disks() && self.reserves(op) && self.setup.opening.contains(&format!(" {op}>"))
     }
 
     /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if no range moves, or if

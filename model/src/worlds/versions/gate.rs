@@ -9,7 +9,7 @@ use trellis_spec::machine::Machine;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
     self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, Once, OnceOutcome, OpId, Read,
-    ReadOutcome, Route, Write, WriteMode, WriteOutcome,
+    ReadOutcome, Route,
 };
 use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
@@ -41,8 +41,6 @@ pub(crate) enum Sender {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum StaleOperation {
     Put(Once<Legacy, MutantRules>),
-    /// The first attempt of a PUT that a node of release 0.5.0 coordinates.
-    UnreservedPut(Write<Legacy, MutantRules>),
     PutIf(Conditional<Legacy, Replace, MutantRules>),
     Get(Read<Legacy, MutantRules>),
 }
@@ -129,12 +127,9 @@ pub(crate) fn task_response(row: RowId, reply: Reply<Legacy, Object>) -> (Respon
 }
 
 impl StaleOperation {
-    pub(super) fn new(kind: Unversioned, is_unreserved: bool, object: Object, sets: ReplicaSets, op: OpId) -> Self {
+    pub(super) fn new(kind: Unversioned, object: Object, sets: ReplicaSets, op: OpId) -> Self {
         let content = Content::Value(Version::legacy(object));
         match kind {
-            Unversioned::Put if is_unreserved => {
-                StaleOperation::UnreservedPut(Write::new(WriteMode::Strict, sets, op, content, u64::MAX))
-            }
             Unversioned::Put => StaleOperation::Put(Once::new(sets, Route::default(), op, content, u64::MAX)),
             Unversioned::PutIf(expect) => {
                 StaleOperation::PutIf(Conditional::new(sets, op, Replace(expect, object), u64::MAX))
@@ -160,13 +155,6 @@ impl StaleOperation {
                 }
                 OnceOutcome::Gated | OnceOutcome::NoQuorum => Outcome::Unavailable,
                 OnceOutcome::Unknown => Outcome::Unknown,
-            }),
-            StaleOperation::UnreservedPut(write) => map_outcome(write.on(input), |outcome| match outcome {
-                WriteOutcome::Written(stamp) => {
-                    *ballot = Some(stamp);
-                    Outcome::Completed
-                }
-                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
             }),
             StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| {
                 match outcome.behind_gate::<MutantRules>(gate, true) {

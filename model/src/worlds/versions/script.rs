@@ -23,7 +23,7 @@
 //! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a
 //! condition the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations
 //! that end in `+` share one operation ID, like the retries of one request. Those that end in `*` delegate
-//! their repairs and skip tombstones, as a node's operations do. `V!` is sent without a reservation, as by a
+//! their repairs and skip tombstones, as a node's operations do. A PUT that ends in `!` is sent without a reservation, as by a
 //! coordinator of release 0.5.0, and is not retried.
 
 use trellis_spec::register::Value;

@@ -3,7 +3,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{Cluster, ExpectName, Object, new_version};
+use super::{Cluster, ExpectName, Object};
 use crate::flaw::Sound;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
@@ -14,8 +14,7 @@ use crate::version::{Command, Input, Operation, Outcome, Request, Step};
 /// An operation that reads a row in order to repair it, because only replica 0 has the newest version.
 fn repairing(sets: Vec<Vec<u64>>) -> Operation<Object, ExpectName, Sound> {
     let mut cluster = Cluster::new();
-    cluster.reachable = vec![0];
-    cluster.run(Command::Put(new_version("a")));
+    cluster.put_on_minority("a");
     let sets = sets.into_iter().map(|nodes| nodes.into_iter().map(NodeId).collect());
     let mut operation = Operation::new(Command::Reconcile, ReplicaSets::new(sets.collect()), OpId::default(), 0);
     let Step::Send { round, request, .. } = operation.on(Input::Start(Stamp::new(9_000, 1))) else {

@@ -20,7 +20,7 @@ use super::{
 use crate::flaw::Sound;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
-use crate::register::{OpId, Route, Value};
+use crate::register::{Audience, OpId, Route, Value};
 use crate::stamp::{Incarnation, Issuer, Stamp};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +39,8 @@ struct Cluster {
     clocks_ms: [u64; 3],
     /// The replicas that receive requests, in the order in which they respond.
     reachable: Vec<usize>,
+    /// The replica that receives only reservations.
+    reserves_only: Option<usize>,
     /// The clock of the next coordinator.
     clock_us: u64,
     operations: u32,
@@ -106,6 +108,7 @@ impl Cluster {
             replicas: Default::default(),
             clocks_ms: [0; 3],
             reachable: vec![0, 1, 2],
+            reserves_only: None,
             clock_us: 1000,
             operations: 0,
             op: None,
@@ -128,6 +131,14 @@ impl Cluster {
         self.replicas[index]
             .serve::<Sound>(Stamp::ZERO, self.clocks_ms[index], &request)
             .response
+    }
+
+    /// Runs a PUT whose coordinator, on replica 1, fails after only replica 0 has accepted the version.
+    fn put_on_minority(&mut self, name: &'static str) {
+        self.reachable = vec![1, 0];
+        self.reserves_only = Some(1);
+        assert_eq!(self.run(Command::Put(new_version(name))), Outcome::Unknown);
+        self.reserves_only = None;
     }
 
     /// Runs a command. If it is still waiting after a straggler timeout, its deadline passes.
@@ -156,6 +167,8 @@ impl Cluster {
         issuer: &mut Issuer,
     ) -> Outcome<Object> {
         let mut step = operation.on(Input::Start(stamp));
+        // The near replica is the coordinator's own, so a reservation there takes no round trip.
+        let mut local_rounds = 0;
         loop {
             for repair in operation.take_repairs() {
                 let stamp = issuer.issue(self.clock_us, Stamp::ZERO);
@@ -176,11 +189,13 @@ impl Cluster {
                     request,
                 } => {
                     assert!(round < 50, "the operation makes no progress");
-                    self.rounds = round;
+                    let is_reservation = matches!(&request, Request::Row(_, row) if row.reserved_kind().is_some());
+                    local_rounds += u32::from(is_reservation && audience != Audience::All);
+                    self.rounds = round - local_rounds;
                     let mut next = Step::Wait;
                     for index in self.reachable.clone() {
                         let from = NodeId(index as u64);
-                        if audience.includes(index, from) {
+                        if audience.includes(index, from) && (is_reservation || self.reserves_only != Some(index)) {
                             let response = self.serve(index, request.clone());
                             if next == Step::Wait {
                                 next = operation.on(Input::Response(round, from, response));

@@ -245,10 +245,7 @@ fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
 /// this in each round of the repair.
 #[test]
 fn repair_carries_no_version_to_a_new_quorum() {
-    let on_minority = |cluster: &mut Cluster| {
-        cluster.reachable = vec![0];
-        cluster.run(Command::Put(new_version("lost")));
-    };
+    let on_minority = |cluster: &mut Cluster| cluster.put_on_minority("lost");
     let pending = |cluster: &mut Cluster| {
         cluster.rounds_max = 2;
         cluster.run(Command::PutIf(new_version("lost"), ExpectName(None)));

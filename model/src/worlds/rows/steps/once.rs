@@ -58,13 +58,18 @@ impl World {
         let round = running.round;
         let mut coordinator = self.replay_round(state, op);
         let step = coordinator.on_failure(round, World::node(column), is_conclusive);
-        // The attempt now has this replica's answer, so it ignores the stored reply when the round is replayed.
         state.column(column).slots[op] = Slot::Replied(reply);
-        if step != Move::Wait {
-            return self.drive(state, op, coordinator, step);
-        }
-        if let Some(running) = state.running_mut(op) {
-            running.coordinator = SharedCoordinator::from(coordinator);
+        self.keep_replies(state, op, &*coordinator);
+        self.drive(state, op, coordinator, step);
+    }
+
+    /// Stores a client's write together with the replies that it has received, because its steps depend on their order.
+    /// It ignores them when the round is replayed.
+    pub(super) fn keep_replies(&self, state: &mut State, op: usize, coordinator: &dyn Coordinator) {
+        if self.route(op).is_some()
+            && let Some(running) = state.running_mut(op)
+        {
+            running.coordinator = SharedCoordinator::from(coordinator.fork());
         }
     }
 
