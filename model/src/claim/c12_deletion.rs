@@ -24,11 +24,11 @@ pub(super) fn claim() -> Claim {
         source: "own; a gate that is checked in the transaction that accepts a write",
         sizes: vec![
             Size::small("W|DROP", "available", 46_514, available).took(1),
-            Size::small("W|DROP", "once A, clocks in order, delays only", 7_000_040, |world| {
+            Size::small("W|DROP", "once A, clocks in order, delays only", 12_976, |world| {
                 delays_only(world);
                 world.write_once("A");
             }),
-            Size::large("W|DROP", "once A", 291_570, |world| {
+            Size::large("W|DROP", "once A", 277_738, |world| {
                 available(world);
                 world.write_once("A");
             }),

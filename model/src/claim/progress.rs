@@ -21,11 +21,11 @@ pub(super) fn claim() -> Claim {
             Size::small("W|INM", "available", 27_657, with_liveness).took(1),
             Size::small("INM|INM", "one dead replica, clocks in order", 13_826, one_failed).took(0),
             Size::small("W|RR", "one dead replica", 256, one_failed).took(0),
-            Size::small("W|W", "once AB", 3_682, |world| {
+            Size::small("W|W", "once AB", 3_538, |world| {
                 with_liveness(world);
                 world.write_once("AB");
             }),
-            Size::small("W|W|R", "once B-, one dead replica", 42_717, |world| {
+            Size::small("W|W|R", "once B-, one dead replica", 37_672, |world| {
                 one_failed(world);
                 world.write_once("B-");
             }),

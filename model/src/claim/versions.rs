@@ -194,7 +194,7 @@ pub(super) fn v3() -> Claim {
             exhaustive("N|W", NEAR, 2, 2_614),
             walks("W;D0;R;W|INM;W", PURGES, 43_392),
             walks("W;L|M;L|W;R", SILENT, 28_870),
-            walks("W;L|N;DN|W;R", UPGRADING, 31_858),
+            walks("W;L|N;DN|W;R", UPGRADING, 31_732),
             walks("W;L|W;L|INM;W", VIEWS, 54_447),
             walks("W;L|W;D2;R|M", SYNCS, 52_318),
             large(exhaustive("W|W", TIMEOUTS, 2, 168_584)),

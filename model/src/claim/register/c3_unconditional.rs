@@ -22,28 +22,28 @@ pub(crate) fn claim() -> Claim {
              response.",
         source: "Attiya, Bar-Noy, Dolev 1995; the reservation is our own",
         sizes: vec![
-            Size::small("W|W", "once AB", 2_676, |world| once(world, "AB")),
+            Size::small("W|W", "once AB", 2_624, |world| once(world, "AB")),
             Size::small("W|R;W;R", "once AB, two replicas, resends", 10_446, two_replicas),
-            Size::small("W|R;W;R", "once AB, C dead, resends", 15_166, one_dead),
-            Size::small("W;R|W", "once AB", 115_564, |world| once(world, "AB")),
+            Size::small("W|R;W;R", "once AB, C dead, resends", 14_926, one_dead),
+            Size::small("W;R|W", "once AB", 114_344, |world| once(world, "AB")),
             Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 50_750, contended),
-            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 7_000_021, |world| {
+            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 43_917, |world| {
                 contended(world);
                 world.silent = vec![2];
             }),
-            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 7_000_022, |world| {
+            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 44_465, |world| {
                 contended(world);
                 world.old_replicas = vec![0, 2];
             }),
-            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 7_000_023, |world| {
+            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 32_590, |world| {
                 contended(world);
                 world.disks = Disks::Grouped { crashes: 1 };
             }),
             Size {
                 replicas: 5,
-                ..Size::walk("W;R|W;R|R", "once AB-, five replicas", 2_000, 7_000_024, contended)
+                ..Size::walk("W;R|W;R|R", "once AB-", 2_000, 62_831, contended)
             },
-            Size::large("W|R;W;R", "once AB, clocks in order", 7_000_025, |world| {
+            Size::large("W|R;W;R", "once AB, clocks in order", 227_348, |world| {
                 once(world, "AB");
                 world.clocks = Clocks::InOrder;
             }),

@@ -29,7 +29,7 @@ pub(crate) fn claim() -> Claim {
                 close_or_far_stamps,
             )
             .took(1),
-            Size::small("W|INM", "once A-", 31_050, |world| once(world, "A-")),
+            Size::small("W|INM", "once A-", 30_784, |world| once(world, "A-")),
             Size::walk("W;R|DEL;INM|IM;R", "once AB-, resends", 2_000, 61_688, contended),
             Size::small("INM|R", "answers repeated", 734, resent).took(0),
             Size::walk("W|IM|R", "strict, clocks in order, walks", 3_000, 36_930, ordered).took(0),
