@@ -32,8 +32,9 @@ const STATES_MAX: usize = 30_000;
 /// The claims without a size within [`STATES_MAX`]. Their default tests search their smallest size.
 const CLAIMS_ABOVE_LIMIT: [&str; 2] = ["elect", "caspaxos"];
 /// The claim and the script of each size whose first walks miss a witness. The default tests run all of its walks.
-const WALKED_IN_FULL: [(&str, &str); 4] = [
+const WALKED_IN_FULL: [(&str, &str); 5] = [
     ("C12", "W|DROP"),
+    ("full-replicas", "W:IM|W|R"),
     ("full-replicas", "W:W|DEL;INM|R"),
     ("full-replicas", "W:W|D0|IM0;L"),
     ("L2", "W;DEL|DROP;W"),

@@ -12,6 +12,7 @@ mod elections;
 mod entry;
 mod fencing;
 mod items;
+mod once;
 mod pages;
 mod purge;
 mod replica;
