@@ -64,7 +64,7 @@ fn every_call_gets_a_reply_or_a_connection_error() {
             window: Window,
             queue: Queue::default(),
         };
-        let calling = Arc::new(Calling::new(connection));
+        let calling = Arc::new(Calling::new(connection, trellis_link::VERSION));
         let callers = [(); 2].map(|()| {
             let calling = calling.clone();
             spawn(move || block_on(calling.call(Message::default())))
