@@ -394,7 +394,11 @@ impl Layouts {
     /// Waits until the current knowledge is durable.
     pub async fn durable(&self) -> Result<(), LayoutsError> {
         let position = self.now().written_at;
-        Ok(self.rows.durable(position).await?)
+        // Every call to a peer comes here, and waiting allocates.
+        if position > self.rows.durable_so_far() {
+            self.rows.durable(position).await?;
+        }
+        Ok(())
     }
 
     /// Applies an update and publishes its effects atomically. It is traced before it becomes visible, unless it

@@ -123,12 +123,7 @@ impl Calls {
             None => encode(&envelope),
         };
         let body = payload.into_bytes();
-        let (calls, message) = (self.clone(), Message { head, body });
-        Box::pin(async move {
-            let mut was_lost = false;
-            let reply = calls.reconcile(node, lane, partition, &message, &mut was_lost).await;
-            finish(reply, was_lost)
-        })
+        self.call_remote_then(node, lane, partition, Message { head, body }, finish)
     }
 
     /// Whether this node must not serve. Coordinating with only the other replicas would be safe, but a visible failure
@@ -145,8 +140,24 @@ impl Calls {
         partition: Partition,
         message: Message,
     ) -> Boxed<'static, ReplyWithBody> {
+        self.call_remote_then(node, lane, partition, message, |reply, _| reply)
+    }
+
+    /// Like [`Self::call_remote`], with the `finish` of [`Self::call_then`].
+    pub(super) fn call_remote_then<T: Send + 'static>(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        partition: Partition,
+        message: Message,
+        finish: impl FnOnce(ReplyWithBody, bool) -> T + Send + 'static,
+    ) -> Boxed<'static, T> {
         let calls = self.clone();
-        Box::pin(async move { calls.reconcile(node, lane, partition, &message, &mut false).await })
+        Box::pin(async move {
+            let mut was_lost = false;
+            let reply = calls.reconcile(node, lane, partition, &message, &mut was_lost).await;
+            finish(reply, was_lost)
+        })
     }
 
     /// Sends a call until the peer serves or rejects it. `was_lost` covers all of these copies.

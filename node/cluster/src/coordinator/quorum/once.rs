@@ -9,12 +9,12 @@ use std::future::poll_fn;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use trellis_env::seeded::NodeRules;
-use trellis_link::Lane;
+use trellis_link::{Lane, Message};
 use trellis_spec::gate::Gate;
 use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{Audience, Reply, Request, Route, Value, rejection_counts};
+use trellis_spec::register::{Audience, Reply, Request, Route, rejection_counts};
 use trellis_spec::reservation::{Effect, probe_call, reply_from_probe};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::stamp::Stamp;
@@ -31,6 +31,7 @@ use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::fencing::RequestContext;
 use crate::replica::{ReplyWithBody, offer_body};
+use crate::wire::encode;
 
 /// An input for the state machine of a write.
 pub(in crate::coordinator) enum OnceEvent {
@@ -45,10 +46,20 @@ pub(in crate::coordinator) enum OnceEvent {
     Timeout(Timeout),
 }
 
+/// A request to one member.
+enum Outgoing {
+    /// A call, and its body.
+    Call(Call, Option<Bytes>),
+    /// A call to a peer, without a shard header.
+    Encoded(Message),
+}
+
 /// The replicas of one write, and its reservations on them. Dropping it releases the reservations.
 pub(in crate::coordinator) struct OnceQuorum<'a> {
     coordinator: &'a Coordinator,
     quorum: Quorum<'a>,
+    /// The members of the quorum, in the order to which an audience refers.
+    members: Vec<NodeId>,
     /// The route that the state machine has.
     route: Route,
     retries: Retries,
@@ -60,7 +71,9 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     has_reserved: bool,
     /// The write's position among the holds of its key, once it has been rejected.
     priority: Option<HoldId>,
-    /// The reservations of the current stamp whose replicas have not been sent the value.
+    /// This node's reservation of the current stamp, until it is sent the value.
+    own_reservation: Option<Reservation>,
+    /// The same for the other members.
     reservations: Vec<Reservation>,
     /// The events that the last straggler timeout has produced.
     events: VecDeque<OnceEvent>,
@@ -69,18 +82,21 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
 impl<'a> OnceQuorum<'a> {
     pub(in crate::coordinator) fn new(coordinator: &'a Coordinator, place: Place) -> Self {
         let route = coordinator.route_of_write(&place);
+        let members = place.sets.members();
         let mut quorum = Quorum::new(coordinator, place);
         // The state machine sees every rejection, and decides by itself when a round has failed.
         quorum.retries_rejections = true;
         OnceQuorum {
             coordinator,
             quorum,
+            members,
             route,
             retries: Retries::new(coordinator.env.clock.monotonic()),
             round: 0,
             is_preempted: false,
             has_reserved: false,
             priority: None,
+            own_reservation: None,
             reservations: Vec::new(),
             events: VecDeque::new(),
         }
@@ -128,28 +144,36 @@ impl<'a> OnceQuorum<'a> {
         Some(reply)
     }
 
-    /// Sends a reservation or the value. `call_for` builds the call to each member.
-    pub(in crate::coordinator) fn send<V: Value>(
-        &mut self,
-        round: u32,
-        audience: Audience,
-        request: Request<V>,
-        call_for: &mut dyn FnMut(NodeId, Request<V>) -> Call,
-    ) {
-        let reserved_stamp = match Effect::of::<_, NodeRules>(&request) {
+    /// Sends a reservation or the value.
+    pub(in crate::coordinator) fn send(&mut self, round: u32, audience: Audience, call: Call) {
+        let members = std::mem::take(&mut self.members);
+        let positions = members.iter().copied().enumerate();
+        let recipients =
+            positions.filter_map(|(position, member)| audience.includes(position, member).then_some(member));
+        let reserved_stamp = match Effect::of_call::<NodeRules>(&call) {
             Some(Effect::Reserves { stamp, .. }) => Some(stamp),
             Some(Effect::Writes(_) | Effect::Raises(_)) | None => None,
         };
         self.start_round(round, reserved_stamp.is_none());
-        let members = audience.recipients(&self.quorum.place.sets);
-        let requests = std::iter::repeat_n(request, members.len());
-        for (member, request) in members.into_iter().zip(requests) {
-            let call = call_for(member, request);
-            match reserved_stamp {
-                Some(stamp) => self.send_reservation(member, stamp, call),
-                None => self.send_value(member, call),
+        let body = self.has_reserved.then(|| offer_body(self.priority));
+        let (place, calls) = (&self.quorum.place, &self.coordinator.calls);
+        let is_remote = !calls.is_excluded() && recipients.clone().all(|member| member != calls.me);
+        if reserved_stamp.is_none() && is_remote && place.route.is_none() {
+            // All recipients get the same message, so the value is encoded once.
+            let head = encode(&place.envelope(call));
+            let body = body.unwrap_or_default();
+            let message = Message { head, body };
+            recipients.for_each(|member| self.send_value(member, Outgoing::Encoded(message.clone())));
+        } else {
+            let copies = std::iter::repeat_n(call, recipients.clone().count());
+            for (member, call) in recipients.zip(copies) {
+                match reserved_stamp {
+                    Some(stamp) => self.send_reservation(member, stamp, call),
+                    None => self.send_value(member, Outgoing::Call(call, body.clone())),
+                }
             }
         }
+        self.members = members;
     }
 
     /// The offer and its completion are one round, and so one proposal for the tracker.
@@ -166,28 +190,36 @@ impl<'a> OnceQuorum<'a> {
         if self.coordinator.calls.can_reserve(node) {
             self.add_reservation(member, stamp);
             let body = self.priority.is_some().then(|| offer_body(self.priority));
-            return self.call(member, call, body, |reply| reply);
+            return self.call(member, Outgoing::Call(call, body), |reply| reply);
         }
         let probe = probe_call::<NodeRules>(&call).expect("a reservation has a probe");
-        self.call(member, probe, None, move |reply| {
+        self.call(member, Outgoing::Call(probe, None), move |reply| {
             reply_from_probe::<NodeRules>(&call, reply)
         });
     }
 
     fn add_reservation(&mut self, member: NodeId, stamp: Stamp) {
-        if self.reservations.iter().all(|other| other.member != member) {
-            let node = self.quorum.place.node_of(member);
-            let reservation = Reservation::new(&self.coordinator.calls, member, node, stamp);
-            self.reservations.push(reservation);
+        let node = self.quorum.place.node_of(member);
+        let earlier = self.take_reservation(member);
+        let reservation = earlier.unwrap_or_else(|| Reservation::new(&self.coordinator.calls, member, node, stamp));
+        match member == self.coordinator.me() {
+            true => self.own_reservation = Some(reservation),
+            false => self.reservations.push(reservation),
         }
     }
 
-    fn send_value(&mut self, member: NodeId, call: Call) {
+    fn take_reservation(&mut self, member: NodeId) -> Option<Reservation> {
+        if member == self.coordinator.me() {
+            return self.own_reservation.take();
+        }
+        let position = self.reservations.iter().position(|other| other.member == member)?;
+        Some(self.reservations.swap_remove(position))
+    }
+
+    fn send_value(&mut self, member: NodeId, value: Outgoing) {
         // The call takes over the reservation, so that it is also released if the call is dropped before it is served.
-        let position = self.reservations.iter().position(|other| other.member == member);
-        let reservation = position.map(|position| self.reservations.swap_remove(position));
-        let body = self.has_reserved.then(|| offer_body(self.priority));
-        self.call(member, call, body, move |reply| {
+        let reservation = self.take_reservation(member);
+        self.call(member, value, move |reply| {
             reservation.into_iter().for_each(Reservation::forget);
             reply
         });
@@ -196,12 +228,11 @@ impl<'a> OnceQuorum<'a> {
     fn call(
         &mut self,
         member: NodeId,
-        call: Call,
-        body: Option<Bytes>,
+        request: Outgoing,
         on_reply: impl FnOnce(CallReply) -> CallReply + Send + 'static,
     ) {
-        let (calls, round) = (&self.coordinator.calls, self.round);
-        let (node, envelope, payload) = self.quorum.place.address(member, call, body);
+        let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.round);
+        let node = place.node_of(member);
         let awaited = (node != calls.me).then(|| calls.silence.await_reply(node, calls.env.clock.monotonic()));
         let finish = move |(reply, body): ReplyWithBody, was_lost| {
             awaited.into_iter().for_each(|awaited| awaited.record_reply());
@@ -209,7 +240,13 @@ impl<'a> OnceQuorum<'a> {
             received.was_lost = was_lost;
             received
         };
-        let mut call = calls.call_then(node, Lane::Control, envelope, payload, None, finish);
+        let mut call = match request {
+            Outgoing::Call(call, body) => {
+                let (_, envelope, payload) = place.address(member, call, body);
+                calls.call_then(node, Lane::Control, envelope, payload, None, finish)
+            }
+            Outgoing::Encoded(message) => calls.call_remote_then(node, Lane::Control, place.partition, message, finish),
+        };
         // The next reply can end the write. This node's replica has the value by then, unless it has to wait.
         if node == calls.me
             && let Some(received) = call.as_mut().now_or_never()
@@ -232,6 +269,7 @@ impl<'a> OnceQuorum<'a> {
                     if is_redirection(&received.reply)
                         && let Some(place) = self.coordinator.redirect(self.place(), &row(), &received.reply).await
                     {
+                        self.members = place.sets.members();
                         return OnceEvent::View(self.quorum.move_to(place));
                     }
                     return self.on_reply(received);
@@ -281,6 +319,7 @@ impl<'a> OnceQuorum<'a> {
         until_us: u64,
     ) -> Option<Stamp> {
         self.quorum.restart();
+        self.own_reservation = None;
         self.reservations.clear();
         self.events.clear();
         (self.round, self.has_reserved) = (0, false);

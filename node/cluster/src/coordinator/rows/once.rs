@@ -97,11 +97,12 @@ impl Coordinator {
                         input = Input::Reply(round, self.me(), reply);
                         continue;
                     }
-                    quorum.send(round, audience, request, &mut |member, request| {
-                        write.record_event(|run| run.record_sent(member, &request));
-                        let (key, gate) = (row.key.clone(), row.gate.cloned());
-                        Call::Row { key, gate, request }
+                    write.record_event(|run| {
+                        let members = audience.recipients(&quorum.place().sets);
+                        members.into_iter().for_each(|member| run.record_sent(member, &request));
                     });
+                    let (key, gate) = (row.key.clone(), row.gate.cloned());
+                    quorum.send(round, audience, Call::Row { key, gate, request });
                     None
                 }
                 Step::Wait => None,

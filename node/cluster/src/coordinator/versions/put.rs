@@ -6,7 +6,7 @@ use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::row::Object;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Input, Request, RowId, Step};
+use trellis_spec::version::{Input, RowId, Step};
 
 use super::{KeyCommand, KeyOperation, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
 use crate::coordinator::Coordinator;
@@ -67,14 +67,8 @@ impl Coordinator {
                     audience,
                     request,
                 } => {
-                    let Request::Row(row, request) = request else {
-                        unreachable!("an unconditional PUT does not scan its key");
-                    };
-                    quorum.send(round, audience, request, &mut |_, request| Call::Key {
-                        key: target.key.clone(),
-                        gate: target.gate,
-                        request: Request::Row(row, request),
-                    });
+                    let (key, gate) = (target.key.clone(), target.gate);
+                    quorum.send(round, audience, Call::Key { key, gate, request });
                     Step::Wait
                 }
                 Step::Wait => operation.on(input_of(quorum.next(&|| target.key.row(RowId::Current).key).await)),
