@@ -42,12 +42,29 @@ pub(super) async fn lose_machine(world: &World, until: Duration) {
 pub(crate) async fn finish(world: &World) {
     for _ in 0..ELECTIONS_MAX {
         if !propose(world).await {
-            return;
+            return count_forced_layouts(world);
         }
         world.sim.sleep(RETRY_DELAY).await;
     }
     let problem = "without faults, a lost node cannot be replaced";
     world.journal.fail(problem.to_owned());
+}
+
+/// Counts the layouts that were forced, including those whose candidate crashed before it learned the result.
+fn count_forced_layouts(world: &World) {
+    let Some(layouts) = world.cluster.layouts(SURVIVOR) else {
+        return;
+    };
+    let knowledge = layouts.knowledge();
+    for forced in knowledge
+        .since(LayoutVersion::default())
+        .filter_map(|layout| layout.forced.as_ref())
+    {
+        world.counters.count(match forced.doubtful.is_empty() {
+            true => "a layout was forced with a surviving majority",
+            false => "a layout was forced with doubtful partitions",
+        });
+    }
 }
 
 /// Proposes a layout in which the victim's new machine replaces its old one. Returns false if there is nothing to
@@ -69,12 +86,8 @@ pub(super) async fn propose(world: &World) -> bool {
     };
     let (version, forced) = (next.version.0, next.forced.clone());
     let outcome = world.cluster.elect(SURVIVOR, next).await;
-    if let (Some(forced), Some(Ok(ElectionResult::Won))) = (&forced, &outcome) {
+    if let (Some(_), Some(Ok(ElectionResult::Won))) = (&forced, &outcome) {
         world.journal.record_fault(Feature::ForcedLayouts);
-        world.counters.count(match forced.doubtful.is_empty() {
-            true => "a layout was forced with a surviving majority",
-            false => "a layout was forced with doubtful partitions",
-        });
     }
     let (lost, outcome) = (
         forced.map(|forced| forced.lost),
