@@ -94,7 +94,7 @@ impl ReservationWorld {
         let is_last_offline = faults.contains('O');
         let kind = |name: &str| {
             let route = || Route {
-                near: name.bytes().nth(1).map(|letter| NodeId((letter - b'a').into())),
+                near: name.as_bytes().get(1).map(|letter| NodeId(u64::from(*letter - b'a'))),
                 silent: Vec::from_iter(is_last_offline.then_some(NodeId(LAST as u64))),
             };
             match &name[..1] {
