@@ -25,6 +25,9 @@ const ORDERED: Setup = Setup {
     has_gates: false,
     cuts_scans: false,
     has_fast_clock: false,
+    has_near_replicas: false,
+    has_silent_replica: false,
+    has_old_replica: false,
     legacy_replicas: 0,
     only: None,
 };
@@ -32,9 +35,22 @@ const SKEWED: Setup = Setup {
     skews_clocks: true,
     ..ORDERED
 };
+const NEAR: Setup = Setup {
+    has_near_replicas: true,
+    ..SKEWED
+};
+/// A PUT whose near replica is late reserves at a majority instead.
 const TIMEOUTS: Setup = Setup {
     times_out: true,
-    ..SKEWED
+    ..NEAR
+};
+const SILENT: Setup = Setup {
+    has_silent_replica: true,
+    ..TIMEOUTS
+};
+const UPGRADING: Setup = Setup {
+    has_old_replica: true,
+    ..TIMEOUTS
 };
 const PURGES: Setup = Setup {
     purges: true,
@@ -71,30 +87,26 @@ pub(super) fn v1() -> Claim {
     Claim {
         name: "V1",
         sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of locks and \
-                   metadata are linearizable. An unacknowledged attempt of a PUT may add a version at any later time. \
-                   So may a conditional PUT of the null version with an unknown outcome, whatever its condition, once an \
-                   unconditional PUT has overtaken it.",
+                   metadata are linearizable. A PUT with an unknown outcome may add its version at any later time.",
         source: "own; linearizability (Herlihy and Wing 1990)",
         sizes: vec![
             exhaustive("W:D0;R", ORDERED, 6, 36_827),
             exhaustive("W:IM0;R", ORDERED, 5, 1_613),
             exhaustive("INM|R", ORDERED, 4, 22_980),
-            exhaustive("DN|R", legacy(3, ORDERED), 4, 7_988),
+            exhaustive("DN|R", legacy(3, ORDERED), 4, 8_432),
             exhaustive("W:A0;R", ORDERED, 5, 12_356),
-            exhaustive("N:CM0;R", ORDERED, 4, 7_072),
-            walks("W;D0|IM0|R;R", TIMEOUTS, 27_287),
+            exhaustive("N:CM0;R", ORDERED, 4, 7_082),
+            walks("W;D0|IM0|R;R", TIMEOUTS, 23_920),
             walks("INM|INM|R;R", TIMEOUTS, 28_551),
-            walks("N;N|W;DN;GN|R", TIMEOUTS, 27_440),
-            walks("IMN|DN;R|INM", legacy(2, TIMEOUTS), 40_636),
-            walks("W;A0;A0|R;R|H0;R", TIMEOUTS, 44_170),
-            walks("AN;R|IMN|XN;L", legacy(2, TIMEOUTS), 38_530),
-            walks("CNM|CNM|R;L", TIMEOUTS, 41_464),
+            walks("N;N|W;DN;GN|R", TIMEOUTS, 29_464),
+            walks("IMN|DN;R|INM", legacy(2, TIMEOUTS), 40_887),
+            walks("W;A0;A0|R;R|H0;R", TIMEOUTS, 43_795),
+            walks("AN;R|IMN|XN;L", legacy(2, TIMEOUTS), 38_544),
+            walks("CNM|CNM|R;L", TIMEOUTS, 41_465),
             walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
             walks("INM+;D0|INM+;R|L", PURGES, 51_662),
             walks("W;W:D1;R*|IM0*|R*", PURGES, 42_578),
-            violation_search(Guarantee::AtomicListing, "W|W;L", SKEWED, 6).expects(Exception::ExtraVersion),
-            violation_search(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018)
-                .expects(Exception::OvertakenNullPut),
+            walks("CNM|W;L;L", TIMEOUTS, 30_272),
             large(exhaustive("W:D0|R", ORDERED, 5, 114_593)),
             large(exhaustive("W:IM0|D0", ORDERED, 3, 205_297)),
             large(exhaustive("INM|INM", ORDERED, 3, 284_405)),
@@ -111,21 +123,21 @@ pub(super) fn v1() -> Claim {
             long_walks("W:CM0*|D0;DN;R*|CNM*;L*", PURGES, 2_520_305),
         ],
         mutants: vec![
-            mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 0),
+            mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 1),
             mutant(
                 Flaw::NewerPendingUnreported,
-                "W:IM0|W;D2;D0;L;R",
+                "W:IM0|W!;D2;D0;L;R",
                 bounded(3, ORDERED),
                 217_134,
             ),
-            mutant(Flaw::CurrentRowAcceptedAlone, "N;DN|N;R", SKEWED, 3),
+            mutant(Flaw::CurrentRowAcceptedAlone, "N;DN|N;R", SKEWED, 36),
             mutant(Flaw::VersionRowUnderNewBallot, "W;D0|INM|R;R", SKEWED, 9),
-            mutant(Flaw::ConditionIgnoresDisagreement, "W;D0;IM0", ORDERED, 1),
+            mutant(Flaw::ConditionIgnoresDisagreement, "W;D0;IM0", ORDERED, 3),
             mutant(Flaw::ProposedVersionIsLive, "INM|INM|R;R", SKEWED, 143),
             mutant(Flaw::LegacyVersionIgnoresPromise, "INM|R", legacy(1, ORDERED), 180),
-            mutant(Flaw::NullVersionReadAlone, "N|W;GN;GN", ORDERED, 1_163),
-            mutant(Flaw::MissingRowPromisedBelowCurrent, "N|W;DN;GN", SKEWED, 1_389),
-            mutant(Flaw::NullRowPromisedBelowCurrent, "N:N|W;DN;GN", SKEWED, 1_389),
+            mutant(Flaw::NullVersionReadAlone, "N|W;GN;GN", ORDERED, 1_890),
+            mutant(Flaw::MissingRowPromisedBelowCurrent, "N|W;DN;GN", SKEWED, 8_456),
+            mutant(Flaw::NullRowPromisedBelowCurrent, "N:N|W;DN;GN", SKEWED, 8_456),
             mutant(Flaw::StaleCopyUnreported, "W;A0;R", ORDERED, 0),
             mutant(Flaw::CopyIgnoresRevision, "W:A0;A0|R;R", ORDERED, 3),
             mutant(Flaw::DeletionIgnoresCondition, "W;A0;X0", ORDERED, 0),
@@ -143,7 +155,7 @@ pub(super) fn v2() -> Claim {
         syncs: true,
         ..ORDERED
     };
-    let blocks_sync = mutant(Guarantee::Syncable, Flaw::SettleNeedsVersionRow, "W;INM", syncs, 13);
+    let blocks_sync = mutant(Guarantee::Syncable, Flaw::SettleNeedsVersionRow, "W;INM", syncs, 135);
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Durable, flaw, script, setup, seed);
     Claim {
         name: "V2",
@@ -152,19 +164,18 @@ pub(super) fn v2() -> Claim {
                    later. A new owner can obtain the rows of a key in any order.",
         source: "own",
         sizes: vec![
-            exhaustive("W|R", CRASHES, 6, 295),
-            walks("W|W|L;T0;L", TIMEOUTS, 14_576),
-            walks("INM|W|R;L", PURGES, 24_144),
-            walks("W;IM0|D0;L|FC;F1|R", SYNCS, 72_632),
-            violation_search(Guarantee::Durable, "N|V", GATES, 1).expects(Exception::LateUnversionedPut),
-            long_walks("W;M|W;T2|L;D0;L", PURGES, 1_627_754),
+            exhaustive("W|R", CRASHES, 6, 430),
+            walks("W|W|L;L", TIMEOUTS, 14_053),
+            walks("INM|W|R;L", PURGES, 22_966),
+            walks("W;IM0|D0;L|FC;F1|R", SYNCS, 65_380),
+            violation_search(Guarantee::Durable, "N|V", GATES, 28).expects(Exception::LateUnversionedPut),
+            long_walks("W;M|W|L;D0;L", PURGES, 1_627_754),
             long_walks("INM|INM|FC;F0|W;L", SYNCS, 1_764_099),
             long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS), 2_919_674),
         ],
         mutants: vec![
             mutant(Flaw::VersionRowCommittedLater, "W;R", CRASHES, 0),
             mutant(Flaw::PendingVersionReturned, "INM|R", ORDERED, 26),
-            mutant(Flaw::StoredAttemptRetracted, "W|W|L;T0", TIMEOUTS, 9),
             mutant(Flaw::ProposedNullReplacesRow, "N:CM0|R", ORDERED, 2),
             blocks_sync,
         ],
@@ -172,18 +183,32 @@ pub(super) fn v2() -> Claim {
 }
 
 pub(super) fn v3() -> Claim {
+    let mutant = |flaw, script, setup, seed| mutant(Guarantee::Ordered, flaw, script, setup, seed);
     Claim {
         name: "V3",
-        sentence: "If one PUT is acknowledged before another starts, the second version is newer, regardless of clocks.",
+        sentence: "An unconditional PUT stores at most one version. If one PUT is acknowledged before another starts, \
+                   the second version is newer, regardless of clocks, and even if the second PUT fails.",
         source: "own",
         sizes: vec![
-            exhaustive("W;W;R", SKEWED, 2, 819),
-            exhaustive("N|W", SKEWED, 2, 26_200),
-            walks("W;D0;R;W|INM;W", PURGES, 47_399),
+            exhaustive("W;W;R", SKEWED, 2, 574),
+            exhaustive("N|W", NEAR, 2, 2_614),
+            walks("W;D0;R;W|INM;W", PURGES, 43_392),
+            walks("W;L|M;L|W;R", SILENT, 28_870),
+            walks("W;L|N;DN|W;R", UPGRADING, 31_732),
+            walks("W;L|W;L|INM;W", VIEWS, 54_447),
+            walks("W;L|W;D2;R|M", SYNCS, 52_318),
             large(exhaustive("W|W", TIMEOUTS, 2, 168_584)),
             long_walks("W;W|IM1|D1;W|L;N", PURGES, 1_397_270),
         ],
-        mutants: vec![mutant(Guarantee::Ordered, Flaw::RetryKeepsVersionId, "W|W", SKEWED, 0)],
+        mutants: vec![
+            mutant(Flaw::RetryKeepsVersionId, "W|W", SKEWED, 0),
+            mutant(Flaw::OffersUnreserved, "W|W", NEAR, 0),
+            mutant(Flaw::ExposedWriteRetries, "W|W", NEAR, 4),
+            mutant(Flaw::SilentRecipientIgnored, "W|W", TIMEOUTS, 9),
+            mutant(Flaw::ResentRejectionCounts, "W|W", NEAR, 28),
+            mutant(Flaw::ExposureLostWithView, "W|W", VIEWS, 3),
+            mutant(Flaw::ProbeAlwaysAgrees, "W|W", UPGRADING, 1),
+        ],
     }
 }
 
@@ -206,12 +231,12 @@ pub(super) fn v4() -> Claim {
         sentence: "A page of a key's versions returns the state of that range at one instant during the request.",
         source: "own",
         sizes: vec![
-            exhaustive("W|L", ORDERED, 6, 26_456),
-            walks("W;D0|IM0|L;R", PURGES, 37_074),
-            walks("N|L;W|M;L", legacy(3, TIMEOUTS), 24_061),
-            walks("W;IM0|D0;L|R", VIEWS, 52_233),
-            walks("W;W;D1|N|P;P1;L", legacy(2, SHORT_SCANS), 60_963),
-            walks("INM*|W|W;D2;L*|L*", SYNCS, 67_641),
+            exhaustive("W|L", ORDERED, 6, 10_283),
+            walks("W;D0|IM0|L;R", PURGES, 31_257),
+            walks("N|L;W|M;L", legacy(3, TIMEOUTS), 23_146),
+            walks("W;IM0|D0;L|R", VIEWS, 52_837),
+            walks("W;W;D1|N|P;P1;L", legacy(2, SHORT_SCANS), 55_680),
+            walks("INM*|W|W;D2;L*|L*", SYNCS, 60_299),
             large(exhaustive("W|L", ORDERED, 7, 209_750)),
             large(exhaustive("W:D0|L", ORDERED, 4, 53_672)),
             long_walks("W;W;D1|W|L;R", PURGES, 1_223_047),
@@ -220,18 +245,20 @@ pub(super) fn v4() -> Claim {
             long_walks("W;W:D1;D0|IM1|P1;R|N;P", SHORT_SCANS, 1_525_724),
         ],
         mutants: vec![
-            mutant(Flaw::NewerVersionUnreported, "W|L;R", ORDERED, 2),
-            mutant(Flaw::ConditionOnMinority, "W|IM0;L", ORDERED, 173),
+            mutant(Flaw::NewerVersionUnreported, "W|L;R", ORDERED, 363),
+            mutant(Flaw::ConditionOnMinority, "W|IM0;L", ORDERED, 312),
             mutant(Flaw::ConsistentMinorityDecides, "W;L*", ORDERED, 4),
             mutant(Flaw::PendingVersionNotAborted, "INM|W;L", ORDERED, 27),
             mutant(Flaw::ScanIgnoresCurrentRow, "W:IM0|D0;L", ORDERED, 2),
-            mutant(Flaw::NullVersionTakenForLegacy, "N|L;W", SKEWED, 786),
-            mutant(Flaw::PurgedVersionRestored, "W;D0;L", purges, 2),
-            mutant(Flaw::CurrentRowBelowVersion, "W|L;W", SKEWED, 938),
+            mutant(Flaw::NullVersionTakenForLegacy, "N!|L;W!", SKEWED, 786),
+            mutant(Flaw::PurgedVersionRestored, "W;D0;L", purges, 6),
+            mutant(Flaw::CurrentRowBelowVersion, "W|L;W", SKEWED, 11_235),
             mutant(Flaw::NullVersionListedOutsideWindow, "W;W;P", legacy(3, ORDERED), 0),
             mutant(Flaw::LongestSnapshotSetsBound, "W;W;L", short_scans, 0),
-            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", ORDERED, 134),
-            mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 2_706),
+            // A replica of 0.5.0 does not report the promise that would make a listing settle the null version.
+            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", UPGRADING, 636),
+            mutant(Flaw::OvertakenNullNotFenced, "CNM|W;L;L", TIMEOUTS, 1_093),
+            mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 4_042),
         ],
     }
 }
@@ -249,9 +276,9 @@ pub(super) fn v5() -> Claim {
         source: "own",
         sizes: vec![
             exhaustive("W:K0;D0", FAST_CLOCK, 4, 19_708),
-            walks("W;K0;S0|O0;B0|G0;L", faults, 45_143),
-            walks("W;H0;U0|O0;D0|B0;R", faults, 52_601),
-            walks("KN;GN|DN|W;D3;R", legacy(2, faults), 56_905),
+            walks("W;K0;S0|O0;B0|G0;L", faults, 39_559),
+            walks("W;H0;U0|O0;D0|B0;R", faults, 46_548),
+            walks("KN;GN|DN|W;D3;R", legacy(2, faults), 54_199),
             large(exhaustive("W:K0|D0", SKEWED, 2, 75_643)),
             large(exhaustive("W:K0|D0", SKEWED, 3, 1_091_990)),
             long_walks("INM;K0|W;D2;R|B0;L", faults, 1_815_716),
@@ -275,7 +302,8 @@ pub(super) fn v6() -> Claim {
     Claim {
         name: "V6",
         sentence: "The blocks of a version that is live, or can become live, are never proved dead, even if a restored \
-                   version shares them, or the attempt was recorded before the blocks were stored.",
+                   version shares them, or the attempt was recorded before the blocks were stored. The requests to \
+                   complete one multipart upload leave at most one version.",
         source: "own",
         sizes: vec![
             attempts("W+", 15_617),
@@ -284,6 +312,8 @@ pub(super) fn v6() -> Claim {
             attempts("WW", 22_960),
             attempts("LW", 1_817),
             attempts("LN", 392),
+            attempts("C+", 2_903),
+            attempts("CC", 41_322),
             large(attempts("NW", 25_211)),
             large(attempts("LWN", 73_776)),
             large(attempts("WW+", 1_158_887)),
@@ -294,6 +324,12 @@ pub(super) fn v6() -> Claim {
             mutant(Flaw::ChangedLogRemoved, "W+"),
             mutant(Flaw::SharedSourceUnverified, "WW"),
             mutant(Flaw::SharedLegacyObjectCollected, "LW"),
+            Mutant::named(
+                "completion-sent-unlogged",
+                "A completion records its attempt, so that a retry of the request finds its version.",
+                Flaw::AttemptSentUnlogged,
+                mutant(Flaw::AttemptSentUnlogged, "CC").size,
+            ),
         ],
     }
 }
@@ -301,24 +337,33 @@ pub(super) fn v6() -> Claim {
 pub(super) fn v7() -> Claim {
     let stale = |flaw, script, seed| mutant(Guarantee::Linearizable, flaw, script, GATES, seed);
     let unlocks = |flaw, script, seed| mutant(Guarantee::Locked, flaw, script, legacy(3, GATES), seed);
+    let upgrading = Setup {
+        has_gates: true,
+        ..UPGRADING
+    };
     Claim {
         name: "V7",
         sentence: "While versioning is being enabled, and coordinators use stale bucket states, a read that starts after \
                    an acknowledged write returns it or a later one, and a locked null version is never replaced. An \
                    unacknowledged write may replace an unlocked null version at any later time, whatever its \
-                   condition. If versioning has been suspended, that can make an older version current.",
+                   condition. If versioning has been suspended, that can make an older version current. An unversioned \
+                   PUT that starts after a versioned request has finished is stored nowhere, unless a node of 0.5.0 \
+                   coordinates it.",
         source: "own",
         sizes: vec![
-            exhaustive("V|R", GATES, 3, 1_615),
-            exhaustive("W|Q;Q", legacy(3, GATES), 3, 545),
-            exhaustive("VNM|W", GATES, 2, 5_073),
-            walks("V;Q|W;R|Q;R", STALE, 13_729),
-            walks("VMN;Q|IMN;R|L", legacy(3, STALE), 34_065),
-            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 25_178),
+            exhaustive("V|R", GATES, 3, 4_249),
+            exhaustive("W|Q;Q", legacy(3, GATES), 3, 1_596),
+            exhaustive("VNM|W", GATES, 2, 16_358),
+            walks("V;Q|W;R|Q;R", STALE, 14_564),
+            walks("VMN;Q|IMN;R|L", legacy(3, STALE), 35_529),
+            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 22_615),
+            walks("R|V;Q|W;L", STALE, 15_726),
+            walks("V|W;R|N;L", legacy(3, upgrading), 16_780),
+            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 25_576),
             violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
-            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 6).expects(Exception::OlderVersionCurrent),
-            long_walks("V|N;R|W;D3;L", STALE, 1_022_189),
-            long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 787_533),
+            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 28).expects(Exception::OlderVersionCurrent),
+            long_walks("V|N;R|W;D3;L", STALE, 994_505),
+            long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 773_010),
         ],
         mutants: vec![
             stale(Flaw::VersionedGateNotAdopted, "W;Q", 0),
@@ -326,7 +371,13 @@ pub(super) fn v7() -> Claim {
             stale(Flaw::UnversionedReadTrusted, "W;Q", 0),
             stale(Flaw::UnversionedSwapTrusted, "VNM|INM", 7),
             unlocks(Flaw::SuspendedWriteAdmitted, "Z;KN;N", 0),
-            unlocks(Flaw::NullVersionLockedOnQuorum, "Z;KN|V", 1),
+            unlocks(Flaw::NullVersionLockedOnQuorum, "Z;KN|V", 6),
+            Mutant::named(
+                "stale-put-reaches-a-minority",
+                "An unversioned PUT is offered only to replicas that complete a quorum without a versioned gate.",
+                Flaw::OffersUnreserved,
+                violation_search(Guarantee::Ordered, "R;V", GATES, 0),
+            ),
         ],
     }
 }

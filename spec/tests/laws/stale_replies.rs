@@ -42,6 +42,7 @@ const WITH_ROUNDS: &[&str] = &[
     "layout/sync.rs Sync",
     "register/attempt.rs A",
     "register/conditional.rs Conditional",
+    "register/once.rs Once",
     "register/read.rs Read",
     "register/settle.rs Settle",
     "register/write.rs Write",
@@ -147,7 +148,7 @@ fn sets() -> ReplicaSets {
 fn request_to<I>(audience: Audience, round: u32) -> Action<I> {
     match audience {
         Audience::All => Action::Broadcast(round),
-        Audience::One(_) => Action::Unicast(round),
+        Audience::One(_) | Audience::Several(_) => Action::Unicast(round),
     }
 }
 
@@ -220,6 +221,19 @@ fn register_attempts_ignore_replies_to_earlier_rounds() {
     let (op, content) = (OpId([1; 16]), value_at(1).content);
     for mode in [WriteMode::Available, WriteMode::Strict] {
         check_attempt(&Write::<_, Sound>::new(mode, sets(), op, content.clone(), u64::MAX));
+    }
+    for near in [None, Some(NODES[0])] {
+        let route = register::Route {
+            near,
+            silent: Vec::new(),
+        };
+        check_attempt(&register::Once::<_, Sound>::new(
+            sets(),
+            route,
+            op,
+            content.clone(),
+            u64::MAX,
+        ));
     }
     check_attempt(&Read::<_, Sound>::new(sets(), Fetch::Full));
     check_attempt(&Settle::<_, Sound>::new(sets(), 0));
@@ -301,8 +315,11 @@ fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     };
     let (new, stamp) = (NewVersion::unlocked(Body::Object(row)), Stamp::new(5, 1));
     let create = |command| Operation::<Row, IsAbsent, Sound>::new(command, sets(), OpId([1; 16]), u64::MAX);
-    let Step::Send { request: put, .. } = create(Command::Put(new.clone())).on(Input::Start(stamp)) else {
-        panic!("a PUT should start with its write")
+    let sole_replica = ReplicaSets::new(vec![vec![NODES[0]]]);
+    let mut first_put =
+        Operation::<Row, IsAbsent, Sound>::new(Command::Put(new.clone()), sole_replica, OpId([1; 16]), u64::MAX);
+    let Step::Send { request: put, .. } = first_put.on(Input::Start(stamp)) else {
+        panic!("a PUT to a sole replica should start with its write")
     };
     let (empty, mut written) = (KeyRows::<Row>::default(), KeyRows::default());
     written.serve::<Sound>(Stamp::ZERO, 0, &put);

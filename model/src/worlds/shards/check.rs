@@ -59,7 +59,7 @@ impl ShardWorld {
         // During and after a deletion, closed gates prevent a read from returning a value that only a minority holds,
         // so only the history is checked.
         if state.bucket != BucketState::Active {
-            let holds = history::is_valid(&entries, script.keys(), WriteMode::Available);
+            let holds = history::is_valid(&entries, script.keys(), WriteMode::Strict);
             return (!holds).then_some("no object is acknowledged in a deleted bucket");
         }
         for key in 0..script.keys() {
@@ -76,11 +76,10 @@ impl ShardWorld {
                 }
                 let read = Record {
                     after: definite_operations(records),
-                    attempts: 1,
                     outcome: Some(Outcome::Found(object)),
                 };
                 entries.push(entry(records.len(), Kind::Read, Key(key), read));
-                if !history::is_valid(&entries, script.keys(), WriteMode::Available) {
+                if !history::is_valid(&entries, script.keys(), WriteMode::Strict) {
                     return Some("the history and any next read are linearizable");
                 }
                 entries.pop();
@@ -124,11 +123,20 @@ impl ShardWorld {
     }
 
     pub(super) fn has_finished(&self, state: &State) -> bool {
+        let has_result = |op| {
+            (state.history.is_definite(op)).is_some_and(|is_definite| is_definite || self.is_preempted_by_opening(op))
+        };
         let mut partitions = self.partitions.iter().zip(state.views);
         state.moves == self.setup.moves.plan().len()
             && state.map().current_move().is_none()
             && partitions.all(|(partition, view)| !partition.changes() || view == View::New)
-            && (0..self.operations()).all(|op| state.history.is_definite(op) == Some(true))
+            && (0..self.operations()).all(has_result)
+    }
+
+    /// Whether the opening offers the write of an operation, and then lets a sync settle the row. Such a write cannot
+    /// reach a quorum, and must not take a second stamp, so its outcome is always unknown.
+    fn is_preempted_by_opening(&self, op: usize) -> bool {
+        self.setup.has_full_disks() && self.reserves(op) && self.setup.opening.contains(&format!(" {op}>"))
     }
 
     /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if no range moves, or if
@@ -166,6 +174,6 @@ pub(super) fn entry(op: usize, kind: Kind, key: Key, record: Record) -> Entry {
         author: OpIndex(op as u8),
         outcome: record.outcome,
         after: record.after,
-        attempts: record.attempts,
+        attempts: 1,
     }
 }

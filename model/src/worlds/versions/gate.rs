@@ -8,14 +8,16 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
-    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Write,
-    WriteMode, WriteOutcome,
+    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, Once, OnceOutcome, OpId, Read,
+    ReadOutcome, Route,
 };
 use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Condition, Outcome, Request, Response, RowId, Version};
+use trellis_spec::version::{Condition, Outcome, Request, Response, RowId, Version, VersionId};
 
+use super::VersionWorld;
 use super::script::{Expect, Kind, Object, Unversioned};
+use super::state::State;
 use crate::worlds::rules::MutantRules;
 
 /// The gate of every replica and coordinator in a world whose bucket was versioned before the script starts.
@@ -38,7 +40,7 @@ pub(crate) enum Sender {
 /// An operation on the object's row, as a bucket without versioning runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum StaleOperation {
-    Put(Write<Legacy, MutantRules>),
+    Put(Once<Legacy, MutantRules>),
     PutIf(Conditional<Legacy, Replace, MutantRules>),
     Get(Read<Legacy, MutantRules>),
 }
@@ -82,6 +84,34 @@ impl Sender {
     }
 }
 
+impl VersionWorld {
+    /// Whether no replica holds an unversioned PUT that started after a quorum had served a versioned request, and so
+    /// adopted the gate. A coordinator of release 0.5.0 does not guarantee that.
+    pub(super) fn rejects_stale_puts(&self, state: &State) -> bool {
+        let lines = &self.script.lines;
+        let has_set_gates = |op: usize| {
+            let has_result = !matches!(
+                state.calls[op].outcome(),
+                None | Some(Outcome::Unknown | Outcome::Unavailable)
+            );
+            has_result && !matches!(lines[op].kind, Kind::Unversioned(_))
+        };
+        let is_stale = |op: &usize| {
+            let mut earlier = (0..lines.len()).filter(|other| state.calls[*op].after & 1 << other != 0);
+            lines[*op].kind.writes_legacy() && !lines[*op].is_unreserved() && earlier.any(has_set_gates)
+        };
+        let is_stored = |op: usize| {
+            let rows = state
+                .replicas
+                .iter()
+                .filter_map(|replica| replica.cell(RowId::Version(VersionId::Null)));
+            let mut versions = rows.filter_map(|row| row.accepted.as_ref()?.content.live());
+            versions.any(|version| version.body.object() == Some(&Object(op as u8)))
+        };
+        !(0..lines.len()).filter(is_stale).any(is_stored)
+    }
+}
+
 /// The replica's reply to a request for `row`, as the input of a [`Task`](super::Task), and the replica's gate.
 pub(crate) fn task_response(row: RowId, reply: Reply<Legacy, Object>) -> (Response<Object>, Gate) {
     match (reply, row) {
@@ -100,7 +130,7 @@ impl StaleOperation {
     pub(super) fn new(kind: Unversioned, object: Object, sets: ReplicaSets, op: OpId) -> Self {
         let content = Content::Value(Version::legacy(object));
         match kind {
-            Unversioned::Put => StaleOperation::Put(Write::new(WriteMode::Available, sets, op, content, u64::MAX)),
+            Unversioned::Put => StaleOperation::Put(Once::new(sets, Route::default(), op, content, u64::MAX)),
             Unversioned::PutIf(expect) => {
                 StaleOperation::PutIf(Conditional::new(sets, op, Replace(expect, object), u64::MAX))
             }
@@ -119,11 +149,12 @@ impl StaleOperation {
         let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
         match self {
             StaleOperation::Put(write) => map_outcome(write.on(input), |outcome| match outcome {
-                WriteOutcome::Written(stamp) => {
+                OnceOutcome::Written(stamp) => {
                     *ballot = Some(stamp);
                     Outcome::Completed
                 }
-                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
+                OnceOutcome::Gated | OnceOutcome::NoQuorum => Outcome::Unavailable,
+                OnceOutcome::Unknown => Outcome::Unknown,
             }),
             StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| {
                 match outcome.behind_gate::<MutantRules>(gate, true) {

@@ -160,10 +160,7 @@ impl Coordinator {
     /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
     /// suffices if it is this node.
     fn recipients(&self, place: &Place, audience: Audience) -> (Vec<NodeId>, usize) {
-        let nodes = match audience {
-            Audience::All => self.nearest_first(place.sets.members()),
-            Audience::One(node) => vec![node],
-        };
+        let nodes = self.nearest_first(audience.recipients(&place.sets));
         let with_body = if nodes.first() == Some(&self.me()) { 1 } else { 2 };
         (nodes, with_body)
     }
@@ -266,7 +263,8 @@ impl Coordinator {
 
     /// A timer for stragglers: two round trips to the farthest replica, but at least the configured straggler timeout.
     pub(crate) fn straggler_timer(&self, place: &Place) -> Boxed<'static, ()> {
-        let nodes = place.sets.members().into_iter().map(|member| place.node_of(member));
+        let members = place.sets.iter().flat_map(|set| set.nodes());
+        let nodes = members.map(|member| place.node_of(*member));
         let others = nodes.filter(|node| *node != self.me());
         let farthest = others.filter_map(|node| self.round_trip_to(node)).max();
         let minimum = Duration::from_millis(self.limits.straggler_timeout_ms);

@@ -32,6 +32,8 @@ mod step;
 pub(crate) mod usage;
 pub(crate) mod versions;
 
+pub use holds::OFFER;
+pub(crate) use holds::offer_body;
 pub use payload::Payload;
 pub use service::ReplicaService;
 
@@ -73,7 +75,7 @@ use crate::trace::Recorder;
 use cells::{Cells, counters};
 use digest::Digests;
 use fencing::RequestContext;
-use holds::HeldKeys;
+use holds::{HeldKeys, offer_in};
 use items::{ItemReplica, Items};
 use page_slots::PageSlots;
 use rows::RowReplica;
@@ -96,7 +98,7 @@ pub struct Replica {
     pub layouts: Arc<Layouts>,
     pub cells: Cells,
     items: Items,
-    /// The keys whose writes are delayed in favour of a read.
+    /// The keys whose writes are delayed in favour of a read, or of a write that has reserved its stamp.
     pub(crate) held_keys: HeldKeys,
     page_slots: PageSlots,
     reader: RowReader,
@@ -375,8 +377,9 @@ impl Replica {
                 Err(rejection) => return Box::pin(self.reject(rejection)).await,
             };
         }
-        if (holder.is_some() || self.held_keys.exist())
-            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder)).await
+        context.is_offer = offer_in(&payload).is_some();
+        if (holder.is_some() || self.held_keys.has_holds())
+            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder, offer_in(&payload))).await
         {
             return (rejection, Bytes::new());
         }

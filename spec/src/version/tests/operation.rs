@@ -4,10 +4,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{Cluster, ExpectName, Object, name, new_version, object};
-use crate::register::{Accepted, Cell, Content, Fetch, OpId};
+use crate::register::{self, Accepted, Cell, Content, Fetch, OpId};
 use crate::stamp::Stamp;
 use crate::version::lock::{Bypass, LockChange, Mode, Retention};
-use crate::version::{Body, Command, NewVersion, Outcome, Version, VersionId, Window};
+use crate::version::{Body, Command, NewVersion, Outcome, Request, RowId, Version, VersionId, Window};
 
 impl Cluster {
     pub(super) fn with_legacy_object() -> Self {
@@ -116,23 +116,15 @@ fn suspended_put_replaces_only_the_null_version() {
 }
 
 #[test]
-fn rejected_attempt_becomes_a_version_unless_it_is_retracted() {
-    for (retracts, expected) in [(true, vec!["b", "a"]), (false, vec!["b", "a", "b"])] {
-        let mut cluster = Cluster::new();
-        cluster.reachable = vec![1, 2];
-        cluster.write(Command::Put(new_version("a")));
-        (cluster.reachable, cluster.clock_us) = (vec![0, 1, 2], 0);
-        cluster.write(Command::Put(new_version("b")));
-        let [attempt] = cluster.rejected[..] else {
-            panic!("a slow clock causes one rejection");
-        };
-        if retracts {
-            assert_eq!(cluster.run(Command::Retract(attempt)), Outcome::Completed);
-        }
-        assert_eq!(cluster.list(), expected);
-        assert_eq!(cluster.run(Command::Retract(attempt)), Outcome::Completed);
-        assert_eq!(cluster.list(), expected, "a listed version is permanent");
-    }
+fn rejected_attempt_leaves_no_version() {
+    let mut cluster = Cluster::new();
+    cluster.reachable = vec![1, 2];
+    cluster.write(Command::Put(new_version("a")));
+    cluster.reachable = vec![0, 1, 2];
+    cluster.clock_us = 0;
+    cluster.write(Command::Put(new_version("b")));
+    assert_eq!(cluster.creation_stamps.len(), 2, "a slow clock causes one rejection");
+    assert_eq!(cluster.list(), ["b", "a"]);
 }
 
 #[test]
@@ -209,6 +201,30 @@ fn null_version_that_was_chosen_but_not_activated_leaves_the_previous_one() {
 }
 
 #[test]
+fn overtaken_null_version_on_a_minority_does_not_appear_after_a_listing() {
+    let mut cluster = Cluster::new();
+    cluster.rounds_max = 3;
+    let outcome = cluster.run(Command::PutNullIf(new_version("a"), ExpectName(None)));
+    assert_eq!(outcome, Outcome::Unknown);
+    let proposal = cluster.replicas[2]
+        .current
+        .accepted
+        .clone()
+        .expect("the proposal was chosen");
+    let activation = register::Request::Write(proposal);
+    cluster.serve(2, Request::Row(RowId::Current, activation));
+    assert!(cluster.replicas[2].versions[&VersionId::Null].accepted.is_some());
+
+    cluster.rounds_max = u32::MAX;
+    cluster.reachable = vec![0, 1];
+    cluster.write(Command::Put(new_version("b")));
+    assert_eq!(cluster.list(), ["b"]);
+    assert_eq!((cluster.list(), cluster.rounds), (vec!["b"], 1));
+    cluster.reachable = vec![2, 1];
+    assert_eq!(cluster.list(), ["b"]);
+}
+
+#[test]
 fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
     for (put, is_null) in [(Command::PutIf as fn(_, _) -> _, false), (Command::PutNullIf, true)] {
         let mut cluster = Cluster::new();
@@ -229,10 +245,7 @@ fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
 /// this in each round of the repair.
 #[test]
 fn repair_carries_no_version_to_a_new_quorum() {
-    let on_minority = |cluster: &mut Cluster| {
-        cluster.reachable = vec![0];
-        cluster.run(Command::Put(new_version("lost")));
-    };
+    let on_minority = |cluster: &mut Cluster| cluster.put_on_minority("lost");
     let pending = |cluster: &mut Cluster| {
         cluster.rounds_max = 2;
         cluster.run(Command::PutIf(new_version("lost"), ExpectName(None)));
