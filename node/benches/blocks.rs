@@ -81,7 +81,9 @@ fn log_lines() -> Vec<Block> {
             text.len() < BLOCKS * BLOCK_BYTES
         })
         .for_each(drop);
-    text.chunks_exact(BLOCK_BYTES)
+    let (blocks, _) = text.as_chunks::<BLOCK_BYTES>();
+    blocks
+        .iter()
         .map(|data| Block::from_data(data.to_vec().into()))
         .collect()
 }

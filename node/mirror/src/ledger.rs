@@ -71,7 +71,8 @@ fn find(file: &File, subject: [u8; 16]) -> io::Result<(u64, Copies)> {
         // The file can end within or before the page.
         let mut page = [0; PAGE_BYTES];
         file.read_at(&mut page, start)?;
-        for (slot, offset) in page.chunks_exact(SLOT_BYTES).zip((start..).step_by(SLOT_BYTES)) {
+        let (slots, _) = page.as_chunks::<SLOT_BYTES>();
+        for (slot, offset) in slots.iter().zip((start..).step_by(SLOT_BYTES)) {
             if slot[..16] == subject {
                 let copy = |first: usize| std::array::from_fn(|index| slot[first + index]);
                 return Ok((offset, [copy(16), copy(24)]));

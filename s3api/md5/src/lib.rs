@@ -163,10 +163,6 @@ fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block
         #[inline(always)]
         || {
             let mut vectors: [u32x4<S>; 4] = from_fn(|word| u32x4::from_fn(simd, |lane| states[lane][word]));
-            #[expect(
-                clippy::needless_range_loop,
-                reason = "the index applies to the blocks of every lane"
-            )]
             for index in 0..blocks[0].len() {
                 let words = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][index]));
                 vectors = compress_block(vectors, &words, constants);
@@ -183,10 +179,6 @@ fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Bloc
         #[inline(always)]
         || {
             let mut vectors: [u32x8<S>; 4] = from_fn(|word| u32x8::from_fn(simd, |lane| states[lane][word]));
-            #[expect(
-                clippy::needless_range_loop,
-                reason = "the index applies to the blocks of every lane"
-            )]
             for index in 0..blocks[0].len() {
                 let low = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][index]));
                 let high = transpose(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][index]));

@@ -109,11 +109,10 @@ impl Encryptor {
         if self.is_finished {
             return;
         }
-        let full_chunks = plaintext.chunks_exact(CHUNK_BYTES);
-        let rest = full_chunks.remainder();
+        let (full_chunks, rest) = plaintext.as_chunks::<CHUNK_BYTES>();
         self.output
             .reserve(plaintext.len() + (full_chunks.len() + usize::from(is_last)) * TAG_BYTES);
-        full_chunks.for_each(|chunk| self.seal(chunk, false));
+        full_chunks.iter().for_each(|chunk| self.seal(chunk, false));
         if is_last {
             self.seal(rest, true);
             self.is_finished = true;

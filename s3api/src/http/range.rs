@@ -48,7 +48,7 @@ fn parse(text: &str) -> Option<(Option<u64>, Option<u64>)> {
     let (unit, range) = text.split_once('=')?;
     let (first, last) = range.trim().split_once('-')?;
     let is_bytes = unit.trim().eq_ignore_ascii_case("bytes");
-    Some((number(first.trim())?, number(last.trim())?)).filter(|_| is_bytes)
+    is_bytes.then_some((number(first.trim())?, number(last.trim())?))
 }
 
 /// Resolves a part number. An object that is not from a multipart upload has one part.

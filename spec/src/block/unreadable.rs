@@ -99,7 +99,7 @@ impl UnreadableSince {
     pub fn block_since_us<R: Rules>(&self, version: &Version, block: BlockName, now_us: u64) -> u64 {
         let version_us = self.since_us(version).unwrap_or(now_us);
         let others_us = (self.shared.get(&block).copied()).filter(|_| !R::has_flaw(Flaw::SharedBlockGraceIgnored));
-        let evicted_us = Some(self.evicted_us).filter(|_| !R::has_flaw(Flaw::EvictedGraceIgnored));
+        let evicted_us = (!R::has_flaw(Flaw::EvictedGraceIgnored)).then_some(self.evicted_us);
         version_us.max(others_us.max(evicted_us).unwrap_or(0)).min(now_us)
     }
 

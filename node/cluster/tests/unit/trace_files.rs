@@ -34,7 +34,7 @@ proptest! {
     fn part_number_is_parsed_from_its_file_name((node, other, part) in any::<(u64, u64, u64)>()) {
         let path = Path::new("traces").join(name(NodeId(node), part));
         prop_assert_eq!(number(&path, NodeId(node)), Some(part));
-        prop_assert_eq!(number(&path, NodeId(other)), Some(part).filter(|_| other == node));
+        prop_assert_eq!(number(&path, NodeId(other)), (other == node).then_some(part));
     }
 }
 

@@ -131,6 +131,7 @@ impl Websites {
 
 impl WebsiteServer {
     /// Builds the response to a request. Adds the CORS headers to `cors_headers`, because they also apply to an error.
+    #[expect(clippy::result_large_err, reason = "a response is about as large")]
     async fn build_response(
         &self,
         parts: &Parts,
@@ -256,6 +257,7 @@ impl WebsiteServer {
         Ok(website)
     }
 
+    #[expect(clippy::result_large_err, reason = "a response is about as large")]
     async fn serve_page(&self, fetch: &Fetch<'_>, pages: &Pages, url: &PageUrl<'_>) -> Result<S3Response, Failure> {
         let error = match self.execute(fetch, pages.route(url, fetch.redirects)).await {
             Ok(response) => return Ok(response),

@@ -99,10 +99,10 @@ impl Comparison {
     async fn schedule_rounds(&self) {
         let delay = Duration::from_millis(self.coordinator.limits.repair_interval_ms) / ROW_ROUNDS_PER_INTERVAL;
         let (mut runner, clock) = (Runner::new(&self.coordinator), &self.coordinator.env.clock);
-        for round in 0.. {
+        for round in (0..ROW_ROUNDS_PER_INTERVAL).cycle() {
             let next_round = clock.monotonic() + delay;
             let mut partitions = self.compare_fingerprints().await;
-            if round % ROW_ROUNDS_PER_INTERVAL == 0 {
+            if round == 0 {
                 partitions.extend(self.coordinator.replica.partitions_of_blocks());
             }
             self.repairs().due.add(partitions, Priority::Routine);

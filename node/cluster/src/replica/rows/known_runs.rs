@@ -21,7 +21,9 @@ pub type RunDigest = [u8; 8];
 
 /// The digests of the runs of the syncing node's page.
 pub fn digests(own: &[PulledRow]) -> Vec<RunDigest> {
-    row_hashes(own).chunks_exact(RUN_ROWS).map(run_digest).collect()
+    let hashes = row_hashes(own);
+    let (runs, _) = hashes.as_chunks::<RUN_ROWS>();
+    runs.iter().map(|run| run_digest(run)).collect()
 }
 
 /// Removes the runs with these digests from a source's page, and returns their numbers.
@@ -47,7 +49,7 @@ pub fn omit(rows: &mut Vec<PulledRow>, known: &[RunDigest]) -> Vec<usize> {
 /// Reverses [`omit`]. Returns `None` if `own` has no run with one of the numbers.
 pub fn restore(rows: &mut Vec<PulledRow>, omitted: &[usize], own: &[PulledRow]) -> Option<()> {
     for number in omitted {
-        rows.extend_from_slice(own.chunks_exact(RUN_ROWS).nth(*number)?);
+        rows.extend_from_slice(own.as_chunks::<RUN_ROWS>().0.get(*number)?);
     }
     rows.sort_by(|(left, _), (right, _)| left.cmp(right));
     Some(())

@@ -173,6 +173,7 @@ impl Uploads {
     }
 
     /// Moves the upload from open to completing, and stores the manifest.
+    #[expect(clippy::result_large_err, reason = "a plan is as large")]
     async fn claim(
         &self,
         bucket: &BucketInfo,
@@ -216,6 +217,7 @@ impl Uploads {
         Ok(plan)
     }
 
+    #[expect(clippy::result_large_err, reason = "a plan is as large")]
     async fn plan(
         &self,
         bucket: &BucketInfo,

@@ -287,8 +287,8 @@ fn repair_settles_a_value_that_only_one_replica_has() {
         cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         let row = cluster.object_rows(0).remove(0);
-        for node in 1..3 {
-            let cells = cluster.nodes[node].coordinator.replica.cells();
+        for node in &cluster.nodes[1..3] {
+            let cells = node.coordinator.replica.cells();
             let mut rows = cells.lock(row.epoch.partition);
             rows.purge(row.epoch, &[&row.key], Stamp::ZERO).unwrap();
         }
