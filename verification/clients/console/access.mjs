@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { portray } from "./browser.mjs";
+import { portray, signedIn } from "./browser.mjs";
 import { tools } from "./tools.mjs";
 
 const BLOCK = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
@@ -58,8 +58,11 @@ function predicts(lines, [operation, key], policy) {
   });
 }
 
-/** The checks, which run in order. @param {import("playwright-core").Page} page @param {string} address @param {string} run */
-export function accessChecks(page, address, run) {
+/** The checks, which run in order.
+ * @param {import("playwright-core").Browser} browser @param {import("playwright-core").Page} page Signed in as an operator.
+ * @param {string} address @param {string} run
+ */
+export function accessChecks(browser, page, address, run) {
   const BUCKET = `access-${run}`;
   const DETAILS = `/v1/buckets/${BUCKET}`;
   const POLICIES = policiesFor(BUCKET);
@@ -119,6 +122,78 @@ export function accessChecks(page, address, run) {
           }
         }
       }
+    },
+
+    "the list of buckets tells readable ones from private ones, without searching objects": async () => {
+      const { id, secret } = await admin("POST", "/v1/keys", { name: "lister", creates_buckets: true });
+      const { page: tab, errors } = await signedIn(browser, address, { key: id, secret });
+      const owner = tools(tab, address);
+      const name = `listed-${run}`;
+      const path = `/v1/buckets/${name}`;
+      const block = (settings) => admin("POST", `${path}/public-access-block/settings`, { settings });
+      const tagsIn = async (viewer) => {
+        await viewer.goto(`${address}#/buckets/${name}`);
+        await viewer.getByRole("heading", { name: "Buckets", exact: true }).waitFor({ state: "detached" });
+        await viewer.goto(`${address}#/buckets`);
+        const header = row(name, viewer).getByRole("rowheader");
+        await header.filter({ hasNotText: "checking…" }).waitFor();
+        return (await header.locator(".tag").allTextContents()).join();
+      };
+      const check = async (status, ...tags) => {
+        assert.equal((await fetch(`${process.env.AWS_ENDPOINT_URL}/${name}/a`, { method: "HEAD" })).status, status);
+        assert.deepEqual([await tagsIn(page), await tagsIn(tab)], tags);
+      };
+      await owner.s3("PUT", name);
+      await owner.s3("PUT", name, "a", { body: "a" });
+      await block(BLOCK);
+      await check(403, "", "");
+      const policy = JSON.stringify({ Statement: policiesFor(name).network });
+      await admin("POST", `${path}/documents`, { policy });
+      await check(200, "public", "public");
+
+      await block([]);
+      await owner.s3("DELETE", name, "", { query: { ownershipControls: "" } });
+      const searches = [];
+      const record = (request) =>
+        new RegExp(`${path}/(exposure|access/objects)`).test(request.url()) && searches.push(request.url());
+      for (const viewer of [page, tab]) viewer.on("request", record);
+      await check(200, "public", "may be public");
+      await admin("POST", `${path}/documents`, { policy: "" });
+      await owner.s3("PUT", name, "a", { query: { acl: "" }, headers: { "x-amz-acl": "public-read" } });
+      await check(200, "may be public", "may be public");
+      await page.getByText("this list cannot tell").waitFor();
+      page.off("request", record);
+      assert.deepEqual([searches, errors], [[], []]);
+
+      await owner.s3("DELETE", name, "a");
+      await owner.s3("DELETE", name);
+      await tab.context().close();
+      await admin("DELETE", `/v1/keys/${id}`);
+    },
+
+    "the Sharing tab follows another client's change, and says when it cannot": async () => {
+      await configure(false, "private", "prefix");
+      await setBlock(BLOCK);
+      await go(`/buckets/${BUCKET}/sharing`);
+      const blocked = page.getByText("All public access is blocked.");
+      await blocked.waitFor();
+      await s3("DELETE", BUCKET, "", { query: { publicAccessBlock: "" } });
+      assert.equal(await isAllowed("public/a"), true);
+      await card("Public access").getByText("read under public/").waitFor();
+      assert.equal(await blocked.count(), 0);
+
+      // Neither a poll nor a new object repeats the search.
+      const poll = `**${DETAILS}/configuration`;
+      let searches = 0;
+      const count = (request) => request.url().endsWith("/exposure") && searches++;
+      page.on("request", count);
+      await s3("PUT", BUCKET, "new", { body: "new" });
+      for (const _ of [1, 2]) await page.waitForResponse(poll);
+      await page.route(poll, (route) => route.abort());
+      await page.locator(".stale").getByText("Anonymous users can:").waitFor();
+      await page.unroute(poll);
+      page.off("request", count);
+      assert.equal(searches, 0);
     },
 
     "the pages name the access that remains, and what it depends on": async () => {

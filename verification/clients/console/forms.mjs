@@ -71,6 +71,7 @@ export function formChecks(browser, page, address, run) {
     "saving every form untouched changes nothing": async () => {
       await s3("PUT", NAME, "", { headers: { "x-amz-bucket-object-lock-enabled": "true" } });
       for (const [name, body] of Object.entries(DOCUMENTS)) await s3("PUT", NAME, "", { query: { [name]: "" }, body });
+      await s3("PUT", NAME, "record", { body: "record" });
       await admin("POST", `${DETAILS}/quota`, { bytes: 123_456_789, objects: 0 });
       const bounds = { max_stale_s: 7, offline_s: 3601, offline_signed: true };
       await admin("POST", `${DETAILS}/consistency`, { mode: "bounded", ...bounds });
@@ -91,6 +92,13 @@ export function formChecks(browser, page, address, run) {
         claims: ["email"],
       };
       await admin("POST", "/v1/providers", { name: NAME, settings: { ...settings, default_role: role.name } });
+      // The form shows neither the milliseconds of this date nor the seconds of the healing period.
+      const retention = "<Mode>GOVERNANCE</Mode><RetainUntilDate>2099-01-01T00:00:00.123Z</RetainUntilDate>";
+      const ofRetention = { query: { retention: "" } };
+      await s3("PUT", NAME, "record", { ...ofRetention, body: `<Retention>${retention}</Retention>` });
+      const healingPeriod = async () => (await admin("GET", "/v1/status")).healing.after_s;
+      const originalPeriod = await healingPeriod();
+      await admin("POST", "/v1/layout/healing", { after_s: 100_001 });
       const paths = [DETAILS, "/v1/keys", "/v1/policies", "/v1/groups", "/v1/roles", "/v1/providers"];
       const state = () =>
         Promise.all([
@@ -98,6 +106,8 @@ export function formChecks(browser, page, address, run) {
           ...paths.map((path) => admin("GET", path)),
           admin("GET", "/v1/layout").then(({ staged }) => staged),
           admin("GET", "/v1/bandwidth").then(({ limits }) => limits),
+          s3("GET", NAME, "record", ofRetention).then(({ text }) => text),
+          healingPeriod(),
         ]);
       const before = await state();
 
@@ -109,6 +119,14 @@ export function formChecks(browser, page, address, run) {
       const editors = await button("Edit…").all();
       assert.equal(editors.length, 3);
       for (const editor of editors) await editor.click().then(() => saveDialog());
+      await go(`/buckets/${NAME}`);
+      await button("Versions of record").click();
+      await button("Lock…").click();
+      assert.ok(await button("Save retention").isDisabled());
+      await dialog.locator("form").evaluate((form) => form.requestSubmit());
+      await dialog.getByText("✓ Saved").waitFor();
+      await button("Back").click();
+      await button("Close", dialog.locator("footer")).click().then(closed);
       await go("/keys");
       for (const name of ["Policies…", "Expiry…", "Rate limit…"]) {
         await button(name, row(key.id).first()).click();
@@ -126,11 +144,20 @@ export function formChecks(browser, page, address, run) {
         [button("Edit replication…"), "Stage"],
         [button("Erasure code…"), "Stage"],
         [button("Set limit…"), "Save"],
+        [button("Set period…"), "Save"],
       ]) {
         await opener.first().click();
         await saveDialog(label);
       }
       assert.deepEqual(await state(), before);
+      await admin("POST", "/v1/layout/healing", { after_s: originalPeriod });
+    },
+
+    "the editor of a lifecycle rule shows its expiry date": async () => {
+      await go(`/buckets/${NAME}/settings`);
+      await button("Edit…", card("Lifecycle rules")).first().click();
+      await dialog.getByText("This rule deletes objects from 2099-01-01 on.").waitFor();
+      await cancel();
     },
 
     "a form changes only the edited field, and notices another client's change": async () => {
@@ -205,11 +232,22 @@ export function formChecks(browser, page, address, run) {
 
       await admin("POST", `${DETAILS}/rights`, { key: key.id, change: "allow-read" });
       await go(`/buckets/${NAME}/sharing`);
-      await row(key.id).waitFor();
+      const reader = card("Effective access")
+        .getByRole("listitem")
+        .filter({ hasText: `${NAME} can list` });
+      await reader.waitFor();
+      // The next poll would remove the row, so it waits until the permission is chosen.
+      const chosen = Promise.withResolvers();
+      await page.route(`**${DETAILS}/configuration`, (route) => chosen.promise.then(() => route.fallback()), {
+        times: 1,
+      });
       await admin("POST", `${DETAILS}/rights`, { key: key.id, change: "deny-all" });
       await row(key.id).getByRole("combobox").selectOption("allow-write");
+      chosen.resolve(null);
       await page.getByRole("alert").getByText("Another client has changed this permission").waitFor();
       assert.deepEqual((await admin("GET", DETAILS)).rights, []);
+      assert.equal(await row(key.id).count(), 0);
+      await reader.waitFor({ state: "detached" });
 
       await go("/cluster");
       const editNode = () => button("Edit…", page.locator("table.nodes")).first().click();

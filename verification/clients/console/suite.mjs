@@ -249,7 +249,7 @@ const checks = {
 
   ...formChecks(browser, page, CONSOLE, RUN),
 
-  ...accessChecks(page, CONSOLE, RUN),
+  ...accessChecks(browser, page, CONSOLE, RUN),
 
   ...identityChecks(browser, page, CONSOLE, RUN),
 

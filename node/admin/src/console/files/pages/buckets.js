@@ -9,6 +9,7 @@ import { bytes, count, date } from "../text.js";
 import { Checkbox, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { setVersioning } from "../versions.js";
+import { PublicTag, useVerdicts } from "./exposure.js";
 import { accessOf, FolderLinks } from "./folders.js";
 import { ShareDialog } from "./share.js";
 import { LockWarning } from "./versioning.js";
@@ -128,6 +129,8 @@ function NewBucket({ make, onClose }) {
 /** @param {{ buckets: BucketSummary[], me: import("../main.js").Me }} props */
 function Buckets({ buckets, me }) {
   const hasUsage = buckets.some(({ usage }) => usage);
+  const verdictOf = useVerdicts(buckets, me.operator);
+  const hasUnknown = buckets.some((bucket) => verdictOf(bucket) === "unknown");
   return html`<div class="scroll"><table>
     <thead>
       <tr>
@@ -143,7 +146,7 @@ function Buckets({ buckets, me }) {
         (bucket) => html`<tr key=${bucket.name}>
           <th scope="row">
             <a href="#/buckets/${bucket.name}"><${Name} text=${bucket.name} /></a>
-            ${bucket.public_through.length > 0 && html` <span class="tag warning">public</span>`}
+            <${PublicTag} verdict=${verdictOf(bucket)} />
             ${bucket.content_addressing && html` <span class="tag">content-addressed</span>`}
           </th>
           ${
@@ -157,7 +160,8 @@ function Buckets({ buckets, me }) {
         </tr>`,
       )}
     </tbody>
-  </table></div>`;
+  </table></div>
+  ${hasUnknown && html`<p class="hint">“May be public” means that this list cannot tell, usually because objects can have public ACLs. The bucket's Sharing tab checks them.</p>`}`;
 }
 
 /** @param {{ bucket: BucketSummary }} props */

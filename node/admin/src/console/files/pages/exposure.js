@@ -1,8 +1,10 @@
 // Every statement about public access. The server evaluates the rules, and this file only puts its results into words.
 
+import { loadConfiguration } from "../configuration.js";
 import { checkUnchanged } from "../form.js";
 import { admin, Refused } from "../session.js";
 import { FormDialog, html, ignoreRepeatedClick, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { useEffect, useState } from "../vendor/hooks.mjs";
 
 /**
  * @typedef {import("./buckets.js").BucketSummary} BucketSummary
@@ -11,6 +13,7 @@ import { FormDialog, html, ignoreRepeatedClick, Name, Problem, useAction, useDia
  * @typedef {{ public_through: string[], anonymous: Access[], public_access_block: string[] }} Openings
  * @typedef {Openings & { public_object: string | null, search_timed_out: boolean, is_fully_blocked: boolean,
  *   unblocked: Openings | null }} Exposure
+ * @typedef {"public" | "private" | "unknown"} Verdict
  */
 
 /** The node searches the ACLs of objects for up to 30 seconds. */
@@ -43,6 +46,64 @@ const loadExposure = (bucket) => admin("GET", `/v1/buckets/${bucket}/exposure`, 
 
 /** @param {Exposure} exposure */
 const mayHavePublicObjects = (exposure) => exposure.public_object !== null || exposure.search_timed_out;
+
+/** @param {Exposure} exposure */
+const isPublic = (exposure) =>
+  exposure.anonymous.length + exposure.public_through.length > 0 || exposure.public_object !== null;
+
+/** Whether a request for the exposure searches the objects. This predicts its cost, and never its result.
+ * @param {import("../configuration.js").Configuration} configuration
+ */
+export const searchesObjects = ({ ownership, public_access_block: block }) =>
+  ownership !== "BucketOwnerEnforced" && !block.includes("IgnorePublicAcls");
+
+/** What the server can tell about a bucket without searching its objects.
+ * @param {string} bucket @param {boolean} isOperator @returns {Promise<Verdict>}
+ */
+async function loadVerdict(bucket, isOperator) {
+  if (!searchesObjects(await loadConfiguration(bucket))) {
+    const exposure = await loadExposure(bucket);
+    if (isPublic(exposure)) return "public";
+    return mayHavePublicObjects(exposure) ? "unknown" : "private";
+  }
+  // Only operators have a report that omits the search.
+  if (!isOperator) return "unknown";
+  /** @type {import("./sharing.js").BucketAccess} */
+  const report = await admin("GET", `/v1/buckets/${bucket}/access`);
+  if (report.public.length > 0) return "public";
+  return report.public_acls ? "unknown" : "private";
+}
+
+/** Checks the buckets of a list one at a time, so that a long list does not delay the requests of the next page.
+ * @param {BucketSummary[]} buckets @param {boolean} isOperator
+ * @returns {(bucket: BucketSummary) => Verdict | undefined} Its result is undefined until the bucket is checked.
+ */
+export function useVerdicts(buckets, isOperator) {
+  const [verdicts, setVerdicts] = useState(/** @type {Map<BucketSummary, Verdict>} */ (new Map()));
+  useEffect(() => {
+    let isCurrent = true;
+    const checkAll = async () => {
+      const found = new Map();
+      for (const bucket of buckets.filter(({ public_through: causes }) => causes.length === 0)) {
+        found.set(bucket, await loadVerdict(bucket.name, isOperator).catch(() => "unknown"));
+        if (!isCurrent) return;
+        setVerdicts(new Map(found));
+      }
+    };
+    void checkAll();
+    return () => {
+      isCurrent = false;
+    };
+  }, [buckets, isOperator]);
+  return (bucket) => (bucket.public_through.length > 0 ? "public" : verdicts.get(bucket));
+}
+
+/** @param {{ verdict: Verdict | undefined }} props */
+export function PublicTag({ verdict }) {
+  if (!verdict) return html` <span class="hint">checking…</span>`;
+  if (verdict === "unknown") return html` <span class="tag">may be public</span>`;
+  return verdict === "public" && html` <span class="tag warning">public</span>`;
+}
 
 /** @param {{ lead: string, all: Access[] }} props */
 const AccessList = ({ lead, all }) =>
@@ -84,8 +145,8 @@ function Statements({ exposure }) {
   `;
 }
 
-/** @param {{ bucket: BucketSummary, reload: () => Promise<void> }} props */
-export function PublicAccess({ bucket, reload }) {
+/** @param {{ bucket: BucketSummary, isSearched?: boolean, reload: () => Promise<void> }} props */
+export function PublicAccess({ bucket, isSearched, reload }) {
   const path = `/v1/buckets/${bucket.name}`;
   const { value: exposure, error: unknown } = useLoad(() => loadExposure(bucket.name), [bucket]);
   const { dialog, open, close } = useDialog();
@@ -106,12 +167,12 @@ export function PublicAccess({ bucket, reload }) {
   // A request to make the bucket private removes the read permission even if it fails for another cause.
   const button = (/** @type {string} */ label, /** @type {() => Promise<void>} */ action) =>
     html`<button type="button" disabled=${isBusy} onClick=${() => act(() => action().finally(reload))}>${label}</button>`;
-  const isOpen =
-    exposure && (exposure.anonymous.length + exposure.public_through.length > 0 || exposure.public_object !== null);
+  const isOpen = exposure && isPublic(exposure);
   const isRestricted = bucket.blocks_public_access;
   return html`<section class="card public" onClickCapture=${ignoreRepeatedClick}>
     <h2>Public access ${isOpen && html`<span class="tag warning">public</span>`}</h2>
     <div role="status">${exposure ? html`<${Statements} exposure=${exposure} />` : !unknown && html`<p class="hint">Checking…</p>`}</div>
+    ${isSearched && html`<p class="hint">The ACLs of objects are checked only when you open this tab or a setting changes.</p>`}
     <${Problem} error=${error ?? unknown} />
     <div class="row">
       ${!isRestricted && button("Make private", makePrivate)}

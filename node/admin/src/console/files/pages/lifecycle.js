@@ -162,6 +162,7 @@ const deletesData = (rule) =>
 /** @param {import("./ruleset.js").EditorProps & { bucket: MyBucket, versioning: Versioning }} props */
 function Editor({ bucket, rule, versioning, form }) {
   const stored = fieldsOf(rule);
+  const expiryDate = read(rule, "Expiration > Date").slice(0, 10);
   const confirm = (/** @type {string} */ xml) => {
     const next = parse(xml).documentElement;
     const body = html`<div class="part"><${Summary} rule=${next} /></div>
@@ -176,7 +177,8 @@ function Editor({ bucket, rule, versioning, form }) {
     return html`
       <label>Rule name <input ...${field("id")} required=${!rule || stored.id !== ""} autofocus maxlength="255" /></label>
       <label>Key prefix <input ...${field("prefix")} placeholder="all objects" spellcheck="false" /></label>
-      ${number("days", "Days until objects are deleted", read(rule, "Expiration > Date").slice(0, 10) || "never")}
+      ${number("days", "Days until objects are deleted", expiryDate || "never")}
+      ${expiryDate && html`<p class="notice">This rule deletes objects from ${expiryDate} on. A number of days replaces that date.</p>`}
       <div hidden=${!versioning && !stored.noncurrentDays && !stored.markers}>
         ${number("noncurrentDays", "Days until noncurrent versions are deleted")}
         ${number("retained", "Number of newest noncurrent versions to keep", "none")}

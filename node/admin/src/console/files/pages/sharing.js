@@ -1,10 +1,13 @@
 // Who may use a bucket.
 
+import { loadConfiguration } from "../configuration.js";
 import { checkUnchanged } from "../form.js";
+import { POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
-import { FormDialog, html, ignoreRepeatedClick, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { FormDialog, html, ignoreRepeatedClick, Live, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { useRef } from "../vendor/hooks.mjs";
 import { liveRights, loadBucket } from "./buckets.js";
-import { describeAccess, PublicAccess, SEARCH_TIMEOUT_MS } from "./exposure.js";
+import { describeAccess, PublicAccess, SEARCH_TIMEOUT_MS, searchesObjects } from "./exposure.js";
 import { ShareDialog } from "./share.js";
 
 /**
@@ -15,17 +18,45 @@ import { ShareDialog } from "./share.js";
  * @typedef {{ permissions: Permission[], public: Access[], public_acls: boolean, operators: string[], bucket_creators: string[], history_destroyers?: string[] | null, search_timed_out?: boolean }} BucketAccess
  */
 
+/** Polls the settings of a bucket. A new value starts a search of the objects, so the value keeps its identity until a
+ * setting changes or `reload` is called.
+ * @param {string} name
+ */
+function useSettings(name) {
+  const latest = useRef(
+    /** @type {{ json: string, details: import("./buckets.js").BucketDetails, isSearched: boolean } | null} */ (null),
+  );
+  const load = async () => {
+    const [details, configuration] = await Promise.all([loadBucket(name), loadConfiguration(name)]);
+    const json = JSON.stringify([{ ...details, usage: null, counts: null }, configuration]);
+    if (latest.current?.json !== json) latest.current = { json, details, isSearched: searchesObjects(configuration) };
+    return latest.current;
+  };
+  const loaded = useLoad(load, [name], POLL_SECONDS);
+  const reload = () => {
+    latest.current = null;
+    return loaded.reload();
+  };
+  return { ...loaded, reload };
+}
+
 /** @param {import("./bucket.js").BucketProps} props */
 export function Sharing({ me, bucket, status }) {
   const { dialog, open, close } = useDialog();
   const { isBusy, error: failed, act } = useAction();
-  const { value, error, reload } = useLoad(() => loadBucket(bucket), [bucket]);
+  const settings = useSettings(bucket);
+  const { error, reload } = settings;
   /** @param {string} key @param {string} change */
   const setPermission = (key, change) => admin("POST", `/v1/buckets/${bucket}/rights`, { key, change }).finally(reload);
   const changePermission = async (/** @type {import("./buckets.js").Right} */ seen, /** @type {string} */ change) => {
     // The request would create a permission that another client has revoked.
     const current = (await loadBucket(bucket)).rights.find(({ key }) => key === seen.key);
-    checkUnchanged(seen, current, "permission");
+    try {
+      checkUnchanged(seen, current, "permission");
+    } catch (error) {
+      await reload();
+      throw error;
+    }
     await setPermission(seen.key, change);
   };
   const revoke = async (/** @type {string} */ key) => {
@@ -35,7 +66,8 @@ export function Sharing({ me, bucket, status }) {
   const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
     admin("POST", `/v1/buckets/${bucket}/keys/${key}/${action}`).then(reload);
 
-  if (!value) return html`<${Problem} error=${error} />`;
+  if (!settings.value) return html`<${Problem} error=${error} />`;
+  const { details: value, isSearched } = settings.value;
   const isDisabled = (/** @type {string} */ key) => value.disabled_keys.includes(key);
   const stateTag = (/** @type {string} */ key) => isDisabled(key) && html` <span class="tag bad">disabled</span>`;
   const stateButton = (/** @type {string} */ key, /** @type {string} */ name) =>
@@ -48,43 +80,45 @@ export function Sharing({ me, bucket, status }) {
       <span class="push"></span>
       <button type="button" class="primary" onClick=${() => open({ share: true })}>Share with someone</button>
     </div>
-    <${Problem} error=${failed ?? error} />
-    <div class="scroll"><table onClickCapture=${ignoreRepeatedClick}>
-      <thead><tr><th>Access key</th><th>Permissions</th><th><span class="unseen">Actions</span></th></tr></thead>
-      <tbody>
-        <tr>
-          <th scope="row"><${Who} id=${value.owner} name=${value.owner_name} me=${me} />${stateTag(value.owner)}</th>
-          <td data-label="Permissions">full control (owner)</td>
-          <td></td>
-        </tr>
-        ${liveRights(value).map((right) => {
-          const { key, name, writes } = right;
-          return html`<tr key=${key}>
-            <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}</th>
-            <td data-label="Permissions">
-              <select
-                aria-label=${`Permissions of ${name || key}`}
-                disabled=${isBusy}
-                value=${writes ? "allow-write" : "deny-write"}
-                onChange=${(/** @type {any} */ event) => act(() => changePermission(right, event.target.value))}
-              >
-                <option value="deny-write">read</option>
-                <option value="allow-write">read, write and delete</option>
-              </select>
-            </td>
-            <td class="actions">
-              ${value.bucket_keys.includes(key) && key !== me.id && stateButton(key, name || key)}
-              <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => revoke(key))}>
-                Revoke
-              </button>
-            </td>
-          </tr>`;
-        })}
-      </tbody>
-    </table></div>
+    <${Problem} error=${failed} />
+    <${Live} sources=${[settings]}>
+      <div class="scroll"><table onClickCapture=${ignoreRepeatedClick}>
+        <thead><tr><th>Access key</th><th>Permissions</th><th><span class="unseen">Actions</span></th></tr></thead>
+        <tbody>
+          <tr>
+            <th scope="row"><${Who} id=${value.owner} name=${value.owner_name} me=${me} />${stateTag(value.owner)}</th>
+            <td data-label="Permissions">full control (owner)</td>
+            <td></td>
+          </tr>
+          ${liveRights(value).map((right) => {
+            const { key, name, writes } = right;
+            return html`<tr key=${key}>
+              <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}</th>
+              <td data-label="Permissions">
+                <select
+                  aria-label=${`Permissions of ${name || key}`}
+                  disabled=${isBusy}
+                  value=${writes ? "allow-write" : "deny-write"}
+                  onChange=${(/** @type {any} */ event) => act(() => changePermission(right, event.target.value))}
+                >
+                  <option value="deny-write">read</option>
+                  <option value="allow-write">read, write and delete</option>
+                </select>
+              </td>
+              <td class="actions">
+                ${value.bucket_keys.includes(key) && key !== me.id && stateButton(key, name || key)}
+                <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => revoke(key))}>
+                  Revoke
+                </button>
+              </td>
+            </tr>`;
+          })}
+        </tbody>
+      </table></div>
 
-    ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
-    <${PublicAccess} bucket=${value} reload=${reload} />
+      ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
+      <${PublicAccess} bucket=${value} isSearched=${isSearched} reload=${reload} />
+    <//>
 
     ${dialog.share && html`<${ShareDialog} me=${me} status=${status.value} bucket=${value} onChanged=${reload} onClose=${close} />`}
     ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
@@ -116,7 +150,9 @@ async function checkRevokedAsOwner(bucket, key) {
 
 /** @param {{ bucket: BucketSummary }} props */
 function EffectiveAccess({ bucket }) {
-  const { value, error } = useLoad(() => loadAccess(bucket.name), [bucket]);
+  // Policies, groups and roles change without a change to the bucket.
+  const report = useLoad(() => loadAccess(bucket.name), [bucket], POLL_SECONDS);
+  const { value, error } = report;
   if (!value) return html`<${Problem} error=${error} />`;
   const lines = (/** @type {string} */ caller, /** @type {string} */ verb, /** @type {Access[]} */ all) =>
     all.map(
@@ -125,14 +161,15 @@ function EffectiveAccess({ bucket }) {
     );
   return html`<section class="card public">
     <h2>Effective access</h2>
-    <${Problem} error=${error} />
-    <ul>
-      ${value.permissions.map(({ name, role, inactive, access }) => lines(role ? `The role ${name}` : name, inactive ? "(inactive) could" : "can", access))}
-      ${lines("Everyone", "can", value.public)}
-    </ul>
-    <p>Operators can grant any access: <${Name} text=${value.operators.join(", ")} />.</p>
-    ${value.history_destroyers && html`<p>Keys that can destroy history, unless it is locked: <${Name} text=${value.history_destroyers.join(", ") || "none"} />.</p>`}
-    <p>Objects ${value.public_acls ? "can" : "cannot"} be public through their own ACLs.</p>
+    <${Live} sources=${[report]}>
+      <ul>
+        ${value.permissions.map(({ name, role, inactive, access }) => lines(role ? `The role ${name}` : name, inactive ? "(inactive) could" : "can", access))}
+        ${lines("Everyone", "can", value.public)}
+      </ul>
+      <p>Operators can grant any access: <${Name} text=${value.operators.join(", ")} />.</p>
+      ${value.history_destroyers && html`<p>Keys that can destroy history, unless it is locked: <${Name} text=${value.history_destroyers.join(", ") || "none"} />.</p>`}
+      <p>Objects ${value.public_acls ? "can" : "cannot"} be public through their own ACLs.</p>
+    <//>
   </section>`;
 }
 
