@@ -36,12 +36,12 @@ pub(super) fn l1() -> Claim {
         large(exhaustive(
             with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 1),
             1,
-            163_444,
+            233_506,
         )),
         large(exhaustive(
             with_local_reads(world("W|R", Fixed, [3, 0], &[]), 1),
             1,
-            104_991,
+            105_742,
         )),
         large(exhaustive(
             with_local_reads(world("W", Fixed, [3, 0], &[Delays]), 1),

@@ -63,17 +63,17 @@ pub(super) fn s1() -> Claim {
         exhaustive(world("W:IM", Split, [1, 3], &[]), 1, 23_821),
         exhaustive(world("W|W", Split, [1, 1], &[Skew, Near]), 2, 15_690),
         exhaustive(world("W", Split, [1, 1], &[DestinationLayout]), 1, 112_836),
-        large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 171_221)),
+        large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 381_404)),
     ];
     let walked = [
-        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), 20_508, 284_810),
+        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), 20_508, 271_541),
         walks(
             world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
             19_785,
-            269_716,
+            264_032,
         ),
-        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything]), 16_951, 229_193),
-        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything]), 13_960, 193_360),
+        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything]), 16_951, 223_921),
+        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything]), 13_960, 182_711),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -123,11 +123,11 @@ pub(super) fn s2() -> Claim {
         ),
     ];
     let walked = [
-        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything]), 12_726, 180_600),
+        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything]), 12_726, 170_046),
         walks(
             world("W|INM;DEL|R|GC", Split, [3, 3], &[Faults, Purges, Repairs]),
             18_403,
-            253_566,
+            245_770,
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
@@ -177,14 +177,14 @@ pub(super) fn s3() -> Claim {
         walks(
             world("W;W@1:DEL|DEL@1;W@1|LIST;LIST", Shift, [3, 3], &[Everything]),
             20_960,
-            284_995,
+            280_335,
         ),
         walks(
             world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything]),
             17_037,
-            259_610,
+            217_825,
         ),
-        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 15_956, 236_963),
+        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 15_956, 211_929),
         walks(
             world(
                 "W:DEL|DROP;INM;R;LIST",
@@ -193,7 +193,7 @@ pub(super) fn s3() -> Claim {
                 &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
             ),
             3_471,
-            37_192,
+            36_497,
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
@@ -236,12 +236,12 @@ pub(super) fn s4() -> Claim {
         walks(
             world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
             20_070,
-            275_194,
+            258_434,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything]),
             18_927,
-            253_502,
+            251_402,
         ),
         walks(
             world(
@@ -251,7 +251,7 @@ pub(super) fn s4() -> Claim {
                 &[Versioned, Faults, Purges, Repairs],
             ),
             20_579,
-            303_642,
+            273_209,
         ),
         walks(
             world("N:CM0|DN;R|AN;L", Split, [1, 1], &[Versioned, Faults, Purges, Repairs]),
@@ -261,17 +261,17 @@ pub(super) fn s4() -> Claim {
         walks(
             world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs]),
             12_387,
-            168_572,
+            168_686,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs]),
             20_677,
-            283_210,
+            277_728,
         ),
         walks(
             world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs]),
             12_002,
-            169_251,
+            158_534,
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
