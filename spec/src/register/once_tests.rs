@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::tests::Text;
-use super::*;
+use super::{Attempt, Content, Input, Once, OnceOutcome, OpId, Reply, Route, Step};
 use crate::flaw::Sound;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
