@@ -46,12 +46,12 @@ pub(super) fn l1() -> Claim {
         large(exhaustive(
             with_local_reads(world("W", Fixed, [3, 0], &[Delays]), 1),
             1,
-            50_121,
+            118_022,
         )),
         large(exhaustive(
             with_local_reads(world("W", Fixed, [3, 0], &[Crashes]), 1),
             1,
-            29_926,
+            30_278,
         )),
         large(exhaustive(
             with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 1),
@@ -62,7 +62,7 @@ pub(super) fn l1() -> Claim {
     sizes.extend(walks(
         with_local_reads(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
         8_117,
-        111_978,
+        106_488,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -70,7 +70,7 @@ pub(super) fn l1() -> Claim {
             WALK_COMPARISONS,
         ),
         8_410,
-        117_007,
+        111_855,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -86,7 +86,7 @@ pub(super) fn l1() -> Claim {
             WALK_COMPARISONS,
         ),
         7_614,
-        106_368,
+        102_976,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Chosen, flaw, world, seed);
     Claim {
@@ -159,13 +159,13 @@ pub(super) fn l2() -> Claim {
         large(exhaustive(
             with_local_reads(world("W;DEL", Fixed, [3, 0], &[Purges]), 1),
             1,
-            105_814,
+            109_046,
         )),
     ];
     sizes.extend(walks(
         with_local_reads(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         11_008,
-        149_031,
+        145_094,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -173,12 +173,12 @@ pub(super) fn l2() -> Claim {
             WALK_COMPARISONS,
         ),
         11_595,
-        155_734,
+        154_276,
     ));
     sizes.extend(walks(
         with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         10_296,
-        142_295,
+        135_286,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -186,7 +186,7 @@ pub(super) fn l2() -> Claim {
             WALK_COMPARISONS,
         ),
         10_535,
-        148_087,
+        144_734,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Fresh, flaw, world, seed);
     Claim {
@@ -250,7 +250,7 @@ pub(super) fn l3() -> Claim {
     sizes.extend(walks(
         with_local_reads(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
         8_478,
-        119_277,
+        115_337,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Offline, flaw, world, seed);
     Claim {
@@ -279,7 +279,7 @@ pub(super) fn l4() -> Claim {
         large(exhaustive(
             with_local_reads(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0),
             1,
-            61_606,
+            136_617,
         )),
     ];
     sizes.extend(walks(
@@ -288,7 +288,7 @@ pub(super) fn l4() -> Claim {
             WALK_COMPARISONS,
         ),
         10_403,
-        141_798,
+        140_824,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -301,7 +301,7 @@ pub(super) fn l4() -> Claim {
             WALK_COMPARISONS,
         ),
         6_562,
-        90_825,
+        89_310,
     ));
     sizes.extend(walks(
         with_local_reads(
@@ -309,7 +309,7 @@ pub(super) fn l4() -> Claim {
             WALK_COMPARISONS,
         ),
         10_243,
-        146_643,
+        138_647,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Session, flaw, world, seed);
     Claim {
@@ -351,7 +351,7 @@ pub(super) fn a2() -> Claim {
     sizes.extend(walks(
         with_local_reads(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         10_524,
-        150_130,
+        141_753,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Immutable, flaw, world, seed);
     Claim {

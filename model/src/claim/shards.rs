@@ -333,9 +333,9 @@ pub(super) fn full_replicas() -> (Vec<Size>, Mutant) {
         ],
     );
     let sizes = [
-        walks(proposal, 22_111, 299_505),
-        walks(write, 23_061, 307_537),
-        walks(version, 17_678, 262_027),
+        walks(proposal, 22_111, 295_527),
+        walks(write, 23_061, 306_458),
+        walks(version, 17_678, 236_451),
     ];
     let unfenced = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(ALL_UNSTORED)]);
     let mutant = Mutant {
