@@ -42,7 +42,8 @@ fn scenario(name: &str) -> Scenario {
 /// drop it.
 fn model_command() -> Command {
     let test_binary = std::env::current_exe().expect("the test has a path");
-    Command::new(test_binary.with_file_name("../trellis-model"))
+    let mut candidates = test_binary.ancestors().map(|directory| directory.join("trellis-model"));
+    Command::new(candidates.find(|path| path.is_file()).expect("the binary is built"))
 }
 
 fn run(arguments: &[&str]) -> Output {

@@ -47,5 +47,6 @@ fn build() -> PathBuf {
     }
     assert!(cargo.status().unwrap().success());
     let test_binary = std::env::current_exe().unwrap();
-    test_binary.ancestors().nth(2).unwrap().join("trellis")
+    let mut candidates = test_binary.ancestors().map(|directory| directory.join("trellis"));
+    candidates.find(|path| path.is_file()).unwrap()
 }
