@@ -1,6 +1,7 @@
 //! The validating parser. It makes one pass over a document and stops at the first error.
 
 use std::borrow::Cow;
+use std::error::Error;
 use std::fmt::Display;
 
 use quick_xml::escape::resolve_xml_entity;
@@ -221,8 +222,10 @@ impl<'x> Parser<'x> {
         ))
     }
 
-    fn syntax_error(&self, error: impl Display) -> S3Error {
-        let cause: String = error.to_string().chars().take(3 * EXCERPT_MAX_CHARS).collect();
+    fn syntax_error(&self, error: quick_xml::Error) -> S3Error {
+        // The error itself names only the kind of its source.
+        let source = error.source().unwrap_or(&error);
+        let cause: String = source.to_string().chars().take(3 * EXCERPT_MAX_CHARS).collect();
         self.error(cause)
     }
 
