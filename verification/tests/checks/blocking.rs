@@ -22,7 +22,7 @@ const NOT_SERVING: &str = "it runs in commands, or before the node serves reques
 const OWN_THREAD: &str = "its callers run it on a thread of their own";
 
 /// The files that access files without a hand-off, each with the reason.
-const EXEMPT_FILES: [(&str, &str); 14] = [
+const EXEMPT_FILES: [(&str, &str); 15] = [
     ("node/admin/src/client.rs", NOT_SERVING),
     ("node/admin/src/metrics/process.rs", PROCFS),
     ("node/admin/src/socket.rs", NOT_SERVING),
@@ -31,6 +31,7 @@ const EXEMPT_FILES: [(&str, &str); 14] = [
     ("node/admin/src/status/storage/mod.rs", OWN_THREAD),
     ("node/cluster/src/folder/disk_size.rs", NOT_SERVING),
     ("node/cluster/src/trace/files.rs", OWN_THREAD),
+    ("node/config/src/credentials.rs", OWN_THREAD),
     ("node/config/src/file.rs", NOT_SERVING),
     ("node/config/src/membership/joining/address.rs", PROCFS),
     ("node/config/src/membership/joining/setup.rs", NOT_SERVING),
