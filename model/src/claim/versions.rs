@@ -359,7 +359,7 @@ pub(super) fn v7() -> Claim {
             walks("V|N|Z;KN;GN|R", legacy(3, STALE), 22_615),
             walks("R|V;Q|W;L", STALE, 15_726),
             walks("V|W;R|N;L", legacy(3, upgrading), 16_780),
-            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 25_576),
+            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 25_782),
             violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
             violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 28).expects(Exception::OlderVersionCurrent),
             long_walks("V|N;R|W;D3;L", STALE, 994_505),
