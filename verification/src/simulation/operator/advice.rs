@@ -83,9 +83,12 @@ impl Operator<'_> {
         let objects = report.blocks.objects.iter();
         let objects = Vec::from_iter(objects.filter(|object| object.upload_id.is_none()));
         let removals = world.cluster.removals();
-        if let Some(object) = objects.iter().find(|object| removals.is_recoverable(&object.key)) {
-            let key = &object.key;
-            let failure = format!("the operator is advised to delete {key:?}, which the disks can still supply");
+        let keys = objects.iter().map(|object| (&object.key, None));
+        let versions = report.versions.iter();
+        let versions = versions.map(|version| (&version.key, Some(parse_version(Some(&version.version_id)))));
+        if let Some((key, id)) = keys.chain(versions).find(|(key, id)| removals.is_recoverable(key, *id)) {
+            let failure =
+                format!("the operator is advised to delete {key:?}, version {id:?}, which the disks can still supply");
             return world.journal.fail(failure);
         }
         for object in objects {
@@ -264,9 +267,9 @@ impl Operator<'_> {
     }
 }
 
-/// The version that a report names. It omits the ID of the null version.
+/// The version that a report names. The ID of the null version is `null`, or omitted.
 fn parse_version(id: Option<&str>) -> version::VersionId {
-    let Some(id) = id else {
+    let Some(id) = id.filter(|id| *id != "null") else {
         return version::VersionId::Null;
     };
     let number = u128::from_str_radix(id, 16).expect("the ID of a version is a stamp in hexadecimal");

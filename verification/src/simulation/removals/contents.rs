@@ -6,10 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::layout::Layout;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::row::VersionedKey;
 use trellis_spec::share::Pieces;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{RowId, VersionId};
+use trellis_spec::version::VersionId;
 use trellis_storage::{BlockName, MemoryBlockDisk};
 
 use super::blocks::pieces;
@@ -51,16 +50,24 @@ impl Removals {
         descriptions
     }
 
-    /// Whether the rows name some version of the object with this key, and an operator can recover every one. Blocks can
-    /// be imported from any disk, but rows cannot.
-    pub(crate) fn is_recoverable(&self, key: &str) -> bool {
+    /// Whether the rows name this version of the object, or some version if `id` is `None`, and an operator can recover
+    /// every one. Blocks can be imported from any disk, but rows cannot.
+    ///
+    /// A disaster can bring back a deleted version whose blocks were collected. Clients see it again, so a superseded value
+    /// counts if its row has no other.
+    pub(crate) fn is_recoverable(&self, key: &str, id: Option<VersionId>) -> bool {
         let state = self.state.lock();
-        let versions = Versions {
+        let versions = |includes_superseded| Versions {
             needs_owners: true,
+            includes_superseded,
             ..state.versions()
         };
-        let named = versions.of_object(key.as_bytes());
-        !named.is_empty() && named.iter().all(|version| versions.is_readable(version, None))
+        let mut named = versions(false).of_object(key.as_bytes());
+        let mut superseded = versions(true).of_object(key.as_bytes());
+        superseded.retain(|version| named.iter().all(|other| other.key != version.key));
+        named.append(&mut superseded);
+        named.retain(|version| id.is_none_or(|id| version.has_id(id)));
+        !named.is_empty() && named.iter().all(|version| versions(false).is_readable(version, None))
     }
 
     /// Describes a version that the owners' rows name, and that the cluster can still recover: one of the `running` nodes
@@ -71,15 +78,13 @@ impl Removals {
             needs_owners: true,
             ..state.versions()
         };
-        let has_id =
-            |version: &Version| VersionedKey::of_row(&version.key, 0).is_some_and(|(_, row)| row == RowId::Version(id));
         let has_row = |version: &Version| {
             let copies = state.rows.of(&version.key);
             let mut reachable = copies.filter(|(place, _)| running.contains(&place.node));
             reachable.any(|(_, copy)| copy.piece(&version.key).as_ref() == version.pieces.first())
         };
         let mut named = versions.of_object(key.as_bytes());
-        named.retain(|version| matches!(version.ground, Ground::Named) && has_id(version));
+        named.retain(|version| matches!(version.ground, Ground::Named) && version.has_id(id));
         let version = (named.iter()).find(|version| has_row(version) && versions.is_readable(version, None))?;
         Some(state.describe(version))
     }

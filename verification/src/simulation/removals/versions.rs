@@ -9,7 +9,7 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::register::Accepted;
 use trellis_spec::row::{Address, BlockName, BucketId, BucketState, Row, RowKey, VersionedKey};
 use trellis_spec::shard::ShardMap;
-use trellis_spec::version::{RowId, State};
+use trellis_spec::version::{RowId, State, VersionId};
 
 use super::blocks::{BlockDisks, pieces};
 use super::owners::Owners;
@@ -246,6 +246,12 @@ impl Versions<'_> {
 /// The piece that identifies the object in a value, if it has one.
 fn id_of_object(value: &Accepted<Row>) -> Option<Piece> {
     Some(Piece::Object(value.content.live()?.object()?.version))
+}
+
+impl Version {
+    pub(super) fn has_id(&self, id: VersionId) -> bool {
+        VersionedKey::of_row(&self.key, 0).is_some_and(|(_, row)| row == RowId::Version(id))
+    }
 }
 
 impl Display for Version {
