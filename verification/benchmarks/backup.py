@@ -1,33 +1,21 @@
 #!/usr/bin/env python3
-"""Measures the requests and the memory of `trellis backup`, and compares its speed with restic's.
+"""Measures the requests and the memory of `trellis backup`.
 
-The requests and the memory are measured with a synthetic source, which generates its listing, and a destination that
-counts requests. The download of a restore is measured in the same way, after many nightly backups. The speed is measured
-with a real node on this machine, while restic reads the same data as files.
+The source is synthetic and generates its listing, and the destination counts requests. The download of a restore is
+measured in the same way, after many nightly backups. The benchmark in features/ compares the cost of a backup with that
+of restic.
 """
 
 import argparse
 import hashlib
 import http.server
 import multiprocessing
-import os
-import subprocess
 import tempfile
 import urllib.parse
 from pathlib import Path
 from typing import ClassVar
 
-from mirror import (
-    BODY,
-    ETAG,
-    KIB,
-    MIB,
-    PAGE_ENTRIES,
-    SyntheticStore,
-    client_variables,
-    node,
-    run,
-)
+from mirror import BODY, ETAG, MIB, PAGE_ENTRIES, SyntheticStore, client_variables, run
 
 MODIFIED = "<LastModified>2026-01-01T00:00:00.001Z</LastModified>"
 REQUESTS = multiprocessing.Value("Q", 0)
@@ -171,44 +159,15 @@ def measure_restore(arguments: argparse.Namespace, directory: Path) -> None:
         print(f"| {binary} | {MEDIA_OBJECTS.value} | {SEGMENT_READS.value} | {sizes} | {REQUESTS.value} | {memory:.0f} |", flush=True)
 
 
-def measure_speed(arguments: argparse.Namespace, directory: Path, count: int, size: int) -> None:
-    files, ours, theirs, restored = (str(directory / name) for name in ("files", "ours", "theirs", "restored"))
-    os.mkdir(files)
-    for number in range(count):
-        with open(f"{files}/{number:08}", "wb") as file:
-            file.writelines(os.urandom(min(size, MIB)) for _ in range(max(1, size // MIB)))
-    trellis, restic = [arguments.binary, "backup"], [arguments.restic, "--no-cache", "--repo", theirs]
-    with node(arguments.binary, directory / "node", ["data"]) as url:
-        variables = client_variables(directory, {"source": url})
-        variables |= {"TRELLIS_BACKUP_KEY_FILE": str(directory / "key"), "RESTIC_PASSWORD": "benchmark"}
-        run([arguments.rclone, "copy", "--transfers", "16", files, "source:data"], variables)
-        run([*trellis, "init", ours], variables)
-        run([*restic, "init"], variables)
-        for name, command in {
-            "trellis backup create": [*trellis, "create", "source/data", ours],
-            "restic backup": [*restic, "backup", files],
-            "trellis backup restore": [*trellis, "restore", ours, restored],
-            "restic restore": [*restic, "restore", "latest", "--target", f"{restored}-restic"],
-        }.items():
-            os.sync()
-            seconds, memory, _ = run(command, variables)
-            print(f"| {count} of {size // KIB} KiB | `{name}` | {seconds:.1f} | {memory:.0f} |", flush=True)
-    subprocess.run(["diff", "--recursive", "--brief", files, f"{restored}/data"], check=True)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--binary", default="target/release/trellis", help="the trellis binary")
-    parser.add_argument("--restic", default="restic", help="the restic binary")
-    parser.add_argument("--rclone", default="rclone", help="the rclone binary, which fills the node")
-    parser.add_argument("--small", type=int, default=10_000, help="the number of objects of 4 KiB")
-    parser.add_argument("--large", type=int, default=8, help="the number of objects of 64 MiB")
     parser.add_argument("--keys", type=int, default=1_000_000, help="the number of keys in the synthetic source")
     parser.add_argument("--interval", type=int, default=100, help="one in this many keys is not a delete marker")
     parser.add_argument("--nights", type=int, default=365, help="the number of backups before the measured restore")
     parser.add_argument("--nightly-objects", type=int, default=50, help="the number of new objects in each of those backups")
     parser.add_argument("--compare", action="append", default=[], help="another trellis binary that repeats the restore")
-    parser.add_argument("--only", choices=["scale", "restore", "speed"], help="run one of the measurements")
+    parser.add_argument("--only", choices=["scale", "restore"], help="run one of the measurements")
     arguments = parser.parse_args()
     if arguments.only in (None, "scale"):
         with tempfile.TemporaryDirectory() as directory:
@@ -216,11 +175,6 @@ def main() -> None:
     if arguments.only in (None, "restore"):
         with tempfile.TemporaryDirectory() as directory:
             measure_restore(arguments, Path(directory))
-    if arguments.only in (None, "speed"):
-        print("\n| Objects | Command | Seconds | Peak memory, MiB |\n|---|---|---|---|")
-        for count, size in [(arguments.small, 4 * KIB), (arguments.large, 64 * MIB)]:
-            with tempfile.TemporaryDirectory() as directory:
-                measure_speed(arguments, Path(directory), count, size)
 
 
 if __name__ == "__main__":

@@ -1,28 +1,21 @@
 #!/usr/bin/env python3
-"""Measures the throughput of `trellis mirror`, `rclone copy` and `mc mirror`, and the memory of `trellis mirror`.
+"""Measures the peak memory of `trellis mirror` with many objects and versions.
 
-Each tool copies the same bucket between two single Trellis nodes on this machine, with its default settings. The memory
-is measured with many objects on a synthetic pair of stores, which generates its listings and discards all uploads.
-rclone and mc are skipped unless they are installed. The script needs only the standard library.
+The source and the destination are synthetic stores, which generate their listings and discard all uploads. The benchmark
+in features/ compares the mirror's cost with that of rclone. The script needs only the standard library.
 """
 
 import argparse
-import contextlib
 import hashlib
 import http.server
 import json
-import math
 import os
-import shutil
 import subprocess
 import tempfile
 import threading
 import time
 import urllib.parse
-from collections.abc import Iterator
 from pathlib import Path
-
-from harness import Process, until
 
 KEY, SECRET = "benchmark", "benchmark-secret-key"
 KIB, MIB = 1 << 10, 1 << 20
@@ -49,65 +42,15 @@ def run(command: list[str], variables: dict[str, str]) -> tuple[float, float, st
 
 
 def client_variables(directory: Path, endpoints: dict[str, str]) -> dict[str, str]:
-    """Defines each store for all three tools."""
+    """Defines a profile for each store."""
     config = directory / "aws-config"
     credentials = f"aws_access_key_id = {KEY}\naws_secret_access_key = {SECRET}\n"
     config.write_text("".join(f"[profile {name}]\nendpoint_url = {url}\n{credentials}" for name, url in endpoints.items()))
-    variables = {
+    return {
         "AWS_CONFIG_FILE": str(config),
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         "XDG_STATE_HOME": str(directory / "state"),
-        "RCLONE_CONFIG": os.devnull,
-        "MC_CONFIG_DIR": str(directory / "mc"),
     }
-    for name, url in endpoints.items():
-        variables[f"MC_HOST_{name}"] = url.replace("://", f"://{KEY}:{SECRET}@")
-        remote = {"TYPE": "s3", "PROVIDER": "Other", "ENDPOINT": url, "ACCESS_KEY_ID": KEY, "SECRET_ACCESS_KEY": SECRET}
-        variables |= {f"RCLONE_CONFIG_{name.upper()}_{setting}": value for setting, value in remote.items()}
-    return variables
-
-
-@contextlib.contextmanager
-def node(binary: str, directory: Path, buckets: list[str]) -> Iterator[str]:
-    """Runs a node with these buckets, and yields its endpoint."""
-    variables = {"TRELLIS_ACCESS_KEY_ID": KEY, "TRELLIS_SECRET_ACCESS_KEY": SECRET, "TRELLIS_BUCKETS": ",".join(buckets)}
-    command = [binary, "dev", "--data", str(directory), "--s3", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    with Process(command, Path(os.devnull), os.environ | variables) as process:
-        until("the node listens", (directory / "endpoints.txt").exists, process, timeout_s=math.inf)
-        yield (directory / "endpoints.txt").read_text().split()[0]
-
-
-def measure_throughput(arguments: argparse.Namespace, directory: Path) -> None:
-    tools = {
-        "trellis": [arguments.binary, "mirror", "--quiet", "old/{source}", "new/{destination}"],
-        "rclone": [arguments.rclone, "copy", "old:{source}", "new:{destination}"],
-        "mc": [arguments.mc, "mirror", "--quiet", "old/{source}", "new/{destination}"],
-    }
-    tools = {name: command for name, command in tools.items() if shutil.which(command[0])}
-    if len(tools) < 2:
-        raise RuntimeError("neither rclone nor mc was found; pass --rclone or --mc")
-    workloads = {"small": (arguments.small, 4 * KIB), "large": (arguments.large, arguments.large_mib * MIB)}
-    print("| Objects | Tool | Seconds | Objects/s | MiB/s | Peak memory, MiB |\n|---|---|---|---|---|---|")
-    with node(arguments.binary, directory / "old", list(workloads)) as old:
-        for workload, (count, size) in workloads.items():
-            files = directory / "files"
-            files.mkdir()
-            for number in range(count):
-                with open(files / f"{number:08}", "wb") as file:
-                    file.writelines(os.urandom(min(size, MIB)) for _ in range(max(1, size // MIB)))
-            upload = [arguments.mc, "mirror", "--quiet", str(files), f"old/{workload}"]
-            if "mc" not in tools:
-                upload = [arguments.rclone, "copy", "--transfers", "16", str(files), f"old:{workload}"]
-            run(upload, client_variables(directory, {"old": old}))
-            shutil.rmtree(files)
-            for name, template in tools.items():
-                # A new node for each tool, because a node stores equal blocks only once.
-                with node(arguments.binary, directory / "new", ["copy"]) as new:
-                    command = [word.format(source=workload, destination="copy") for word in template]
-                    seconds, memory, _ = run(command, client_variables(directory, {"old": old, "new": new}))
-                shutil.rmtree(directory / "new")
-                rates = f"{count / seconds:.0f} | {count * size / MIB / seconds:.1f}"
-                print(f"| {count} of {size // KIB} KiB | {name} | {seconds:.2f} | {rates} | {memory:.0f} |", flush=True)
 
 
 class SyntheticStore(http.server.BaseHTTPRequestHandler):
@@ -187,21 +130,11 @@ def measure_memory(arguments: argparse.Namespace, directory: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--binary", default="target/release/trellis", help="the trellis binary")
-    parser.add_argument("--rclone", default="rclone", help="the rclone binary")
-    parser.add_argument("--mc", default="mc", help="the binary of MinIO's client")
-    parser.add_argument("--small", type=int, default=10_000, help="the number of objects of 4 KiB")
-    parser.add_argument("--large", type=int, default=4, help="the number of large objects")
-    parser.add_argument("--large-mib", type=int, default=256, help="the size of a large object")
-    parser.add_argument("--objects", type=int, nargs="+", default=[100_000, 1_000_000], help="object counts for the memory")
-    parser.add_argument("--versions", type=int, default=100_000, help="the versions of one key for the memory")
-    parser.add_argument("--only", choices=["throughput", "memory"], help="run one of the measurements")
+    parser.add_argument("--objects", type=int, nargs="+", default=[100_000, 1_000_000], help="the numbers of objects")
+    parser.add_argument("--versions", type=int, default=100_000, help="the number of versions of one key")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        if arguments.only != "throughput":
-            measure_memory(arguments, Path(directory))
-        if arguments.only != "memory":
-            print()
-            measure_throughput(arguments, Path(directory))
+        measure_memory(arguments, Path(directory))
 
 
 if __name__ == "__main__":
