@@ -85,8 +85,8 @@ pub(super) fn l1() -> Claim {
             world("V;Q|W;R|DN", Fixed, [3, 0], &[Legacy, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        7_614,
-        102_976,
+        7_639,
+        103_005,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Chosen, flaw, world, seed);
     Claim {

@@ -23,7 +23,7 @@ const STALLED_MOVER: &str = "move 2 2 2 3* 3* 3*";
 const UNFENCED_REPLICA: &str = "move 2 2 2 2 3* 3* 3* 1* 4@Y2 4 4 4 4!";
 /// A conditional write has promises from X1 and X2, and only X2 has accepted it. The move then enters the joint stage.
 const MINORITY_PROPOSAL: &str = "3>X1 3>X2 3>X2 move 4*";
-/// An unversioned PUT reaches only X2, and a read is about to write it back.
+/// A PUT of the null version reaches only X2, and a read is about to write it back.
 const STALLED_READER: &str = "3>X2 2>X2 2>X1";
 /// Like [`STALLED_READER`], but the PUT reaches X0, which the second layout replaces.
 const STALLED_READER_OF_X0: &str = "3>X0 2>X0 2>X1";
@@ -223,7 +223,7 @@ pub(super) fn s3() -> Claim {
 pub(super) fn s4() -> Claim {
     let stale_put = world("Z;KN|V!", Fixed, [3, 0], &[Legacy, SourceLayout]);
     let options = [Legacy, SourceLayout, TwoMovers, Opening(STALLED_READER_OF_X0)];
-    let stale_write_back = world("Z;KN|Q|V", Fixed, [3, 0], &options);
+    let stale_write_back = world("Z;KN|GN|N!", Fixed, [3, 0], &options);
     let mut sizes = vec![
         exhaustive(world("W|R", Split, [1, 1], &[Versioned]), 8, 14_872),
         exhaustive(world("INM", Split, [1, 1], &[Versioned]), 5, 5_139),
@@ -270,8 +270,8 @@ pub(super) fn s4() -> Claim {
         ),
         walks(
             world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs]),
-            12_002,
-            158_534,
+            12_214,
+            162_366,
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
@@ -285,7 +285,7 @@ pub(super) fn s4() -> Claim {
     };
     sizes.extend([
         long(stale_put),
-        deep(stale_write_back, 10_000, 5_000, 61_396),
+        deep(stale_write_back, 0, 5_000, 107_640),
         long(stale_write_back),
     ]);
     Claim {
@@ -297,13 +297,13 @@ pub(super) fn s4() -> Claim {
             mutant(Flaw::GateNotInherited, world("W;V", Split, [1, 1], &[Versioned]), 5),
             mutant(
                 Flaw::WriteBackFollowsMove,
-                world("Z;KN|Q|V", Split, [3, 1], &[Legacy, Opening(STALLED_READER)]),
-                14,
+                world("Z;KN|GN|N!", Split, [3, 1], &[Legacy, Opening(STALLED_READER)]),
+                84,
             ),
             mutant(Flaw::OpensBeforeGates, stale_put, 2_879),
             Mutant {
                 name: "write-back-follows-layout",
-                ..mutant(Flaw::WriteBackFollowsMove, stale_write_back, 13_204)
+                ..mutant(Flaw::WriteBackFollowsMove, stale_write_back, 1_210)
             },
         ],
     }

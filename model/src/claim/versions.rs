@@ -23,6 +23,7 @@ const ORDERED: Setup = Setup {
     changes_view: false,
     syncs: false,
     has_gates: false,
+    suspends_last: false,
     cuts_scans: false,
     has_fast_clock: false,
     has_near_replicas: false,
@@ -72,6 +73,10 @@ const GATES: Setup = Setup {
 const STALE: Setup = Setup {
     has_gates: true,
     ..TIMEOUTS
+};
+const SUSPENDED: Setup = Setup {
+    suspends_last: true,
+    ..STALE
 };
 const CRASHES: Setup = Setup {
     crashes: true,
@@ -160,15 +165,25 @@ pub(super) fn v2() -> Claim {
     Claim {
         name: "V2",
         sentence: "A version that was acknowledged or returned stays live on every quorum until it is deleted by ID or, \
-                   if it is the null version, replaced. An unacknowledged PUT from before versioning may replace it \
-                   later. A new owner can obtain the rows of a key in any order.",
+                   if it is the null version, replaced. An unacknowledged PUT from before versioning may later \
+                   replace a null version that is also from before versioning. A new owner can obtain the rows of a \
+                   key in any order.",
         source: "own",
         sizes: vec![
             exhaustive("W|R", CRASHES, 6, 430),
             walks("W|W|L;L", TIMEOUTS, 14_053),
             walks("INM|W|R;L", PURGES, 22_966),
             walks("W;IM0|D0;L|FC;F1|R", SYNCS, 65_380),
-            violation_search(Guarantee::Durable, "N|V", GATES, 28).expects(Exception::LateUnversionedPut),
+            exhaustive("N|V", GATES, 2, 10_664),
+            walks("N;R;GN|V|R;L", SUSPENDED, 17_215),
+            walks(
+                "N;R|V;FN|L",
+                Setup {
+                    syncs: true,
+                    ..SUSPENDED
+                },
+                23_756,
+            ),
             long_walks("W;M|W|L;D0;L", PURGES, 1_237_472),
             long_walks("INM|INM|FC;F0|W;L", SYNCS, 1_771_784),
             long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS), 2_931_517),
@@ -177,6 +192,8 @@ pub(super) fn v2() -> Claim {
             mutant(Flaw::VersionRowCommittedLater, "W;R", CRASHES, 0),
             mutant(Flaw::PendingVersionReturned, "INM|R", ORDERED, 26),
             mutant(Flaw::ProposedNullReplacesRow, "N:CM0|R", ORDERED, 2),
+            mutant(Flaw::StaleWriteChosen, "N|V|FN", GATES, 28),
+            mutant(Flaw::StaleWriteWrittenBack, "N;GN|V", GATES, 28),
             blocks_sync,
         ],
     }
@@ -312,6 +329,7 @@ pub(super) fn v6() -> Claim {
             attempts("WW", 22_960),
             attempts("LW", 1_817),
             attempts("LN", 392),
+            attempts("VN", 197),
             attempts("C+", 2_903),
             attempts("CC", 41_322),
             large(attempts("NW", 25_211)),
@@ -324,6 +342,7 @@ pub(super) fn v6() -> Claim {
             mutant(Flaw::ChangedLogRemoved, "W+"),
             mutant(Flaw::SharedSourceUnverified, "WW"),
             mutant(Flaw::SharedLegacyObjectCollected, "LW"),
+            mutant(Flaw::StaleWriteProvesDead, "VN"),
             Mutant::named(
                 "completion-sent-unlogged",
                 "A completion records its attempt, so that a retry of the request finds its version.",
@@ -345,25 +364,26 @@ pub(super) fn v7() -> Claim {
         name: "V7",
         sentence: "While versioning is being enabled, and coordinators use stale bucket states, a read that starts after \
                    an acknowledged write returns it or a later one, and a locked null version is never replaced. An \
-                   unacknowledged write may replace an unlocked null version at any later time, whatever its \
-                   condition. If versioning has been suspended, that can make an older version current. An unversioned \
-                   PUT that starts after a versioned request has finished is stored nowhere, unless a node of 0.5.0 \
-                   coordinates it.",
+                   unacknowledged unversioned write may become the oldest version at any later time, whatever its \
+                   condition, but replaces no version that was written with versioning. An unversioned PUT that starts \
+                   after a versioned request has finished is stored nowhere, unless a node of 0.5.0 coordinates it.",
         source: "own",
         sizes: vec![
             exhaustive("V|R", GATES, 3, 4_249),
             exhaustive("W|Q;Q", legacy(3, GATES), 3, 1_596),
             exhaustive("VNM|W", GATES, 2, 16_358),
-            walks("V;Q|W;R|Q;R", STALE, 14_564),
+            walks("V;Q|W;R|Q;R", STALE, 16_249),
             walks("VMN;Q|IMN;R|L", legacy(3, STALE), 35_529),
-            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 22_615),
-            walks("R|V;Q|W;L", STALE, 15_726),
-            walks("V|W;R|N;L", legacy(3, upgrading), 16_780),
-            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 25_782),
+            walks("V|N|Z;KN;GN|R", legacy(3, STALE), 23_270),
+            walks("R|V;Q|W;L", STALE, 17_745),
+            walks("V|W;R|N;L", legacy(3, upgrading), 17_484),
+            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 28_456),
             violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
-            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 28).expects(Exception::OlderVersionCurrent),
-            long_walks("V|N;R|W;D3;L", STALE, 994_505),
-            long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 773_010),
+            walks("W;N;R;L|V|R", SUSPENDED, 19_907),
+            walks("V|W;CM1;AN;L|R;DN", legacy(3, SUSPENDED), 57_497),
+            walks("V!|N!;R|L;R", legacy(3, upgrading), 18_426),
+            long_walks("V|N;R|W;D3;L", STALE, 1_026_223),
+            long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 783_813),
         ],
         mutants: vec![
             stale(Flaw::VersionedGateNotAdopted, "W;Q", 0),

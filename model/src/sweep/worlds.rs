@@ -402,6 +402,7 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
         syncs: settings.has(Setting::LayoutChange),
         cuts_scans: settings.has(Setting::ShortScans),
         has_gates: is_legacy,
+        suspends_last: false,
         has_fast_clock: settings.has(Setting::FastClock),
         has_near_replicas: true,
         has_silent_replica: false,

@@ -7,11 +7,9 @@
 /// A case in which a claim does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exception {
-    /// An unacknowledged unversioned PUT can replace an unlocked null version, whatever its condition.
+    /// An unacknowledged unversioned PUT can become the oldest version later, whatever its condition. It replaces a
+    /// null version only if that is unlocked, and from before versioning too.
     LateUnversionedPut,
-    /// An unacknowledged unversioned PUT becomes the oldest version, so replacing the current null version exposes an
-    /// older version.
-    OlderVersionCurrent,
     /// A replica cannot detect that the row of a K2V item has disappeared.
     LostItemRow,
     /// Reads and polls do not return the purged tombstone of a K2V item, although it can reappear during the purge.
@@ -28,7 +26,6 @@ impl Exception {
     /// All exceptions.
     pub const ALL: &[Exception] = &[
         Exception::LateUnversionedPut,
-        Exception::OlderVersionCurrent,
         Exception::LostItemRow,
         Exception::PurgedDeletion,
         Exception::ForceDuringTransition,
@@ -39,8 +36,9 @@ impl Exception {
     /// Its heading in `docs/concepts/consistency-and-durability.md`.
     pub const fn title(self) -> &'static str {
         match self {
-            Exception::LateUnversionedPut => "A failed PUT from before versioning can replace the null version",
-            Exception::OlderVersionCurrent => "Suspending versioning can make an older version current",
+            Exception::LateUnversionedPut => {
+                "A failed PUT from before versioning can take effect after versioning was enabled"
+            }
             Exception::LostItemRow => "A read can be outdated if a disk silently loses an item",
             Exception::PurgedDeletion => "A purged deletion is not reported",
             Exception::ForceDuringTransition => "A force during a layout change can miss data on former owners",

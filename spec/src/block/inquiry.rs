@@ -21,6 +21,7 @@ use crate::flaw::{Flaw, Rules};
 use crate::gate;
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets};
+use crate::register::stale::is_unversioned_write;
 use crate::register::{
     Accepted, Attempt, Fetch, Input, Read, ReadOutcome, Reply, RoundRequest, Settle, SettleOutcome, Step, Value,
 };
@@ -114,6 +115,8 @@ pub enum Finding<V> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inquiry<V, R> {
     pub(crate) subject: InquirySubject,
+    /// Whether the subject is an [attempt](crate::version::attempts) to write a version.
+    pub(crate) is_attempt: bool,
     sets: ReplicaSets,
     round: u32,
     phase: Phase<V, R>,
@@ -135,11 +138,20 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         let phase = Phase::Reading(Read::new(sets.clone(), Fetch::Metadata));
         Inquiry {
             subject: InquirySubject { owner, version, until },
+            is_attempt: false,
             sets,
             round: 0,
             phase,
             rules: PhantomData,
         }
+    }
+
+    /// Sets whether the subject is an [attempt](crate::version::attempts) to write a version. A later ballot
+    /// [prefers](crate::register::stale) such an attempt to an unversioned write, whatever their stamps, so that write
+    /// is settled before it counts as a proof.
+    #[must_use]
+    pub fn of_attempt(self, is_attempt: bool) -> Self {
+        Inquiry { is_attempt, ..self }
     }
 
     /// Forwards an input to the attempt of the current phase.
@@ -185,9 +197,12 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         if live.is_some_and(V::is_placeholder) && !R::has_flaw(Flaw::PlaceholderProvesDead) {
             return Step::Done(Finding::NoQuorum);
         }
+        let may_yield = |chosen: &Accepted<V>| {
+            self.is_attempt && is_unversioned_write(chosen) && !R::has_flaw(Flaw::StaleWriteProvesDead)
+        };
         let is_past_deadline = chosen
             .as_ref()
-            .is_some_and(|chosen| chosen.ballot.time > self.subject.until);
+            .is_some_and(|chosen| chosen.ballot.time > self.subject.until && !may_yield(chosen));
         let current = chosen.filter(|chosen| {
             let live = chosen.content.live();
             live.is_some_and(|value| value.names(self.subject.version))

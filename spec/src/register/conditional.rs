@@ -193,7 +193,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         ) {
             Verdict::Reached => {
                 let watermark = round.watermark();
-                let current = round.newest().cloned();
+                let current = round.newest::<R>().cloned();
                 let on_majority = round.agrees_on(
                     &self.sets,
                     current.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot),

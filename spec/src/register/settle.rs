@@ -139,7 +139,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
             PrepareReply::is_yes,
         ) {
             Verdict::Reached => {
-                let value = value_to_settle::<V, R>(round.newest(), round.watermark(), self.ballot);
+                let value = value_to_settle::<V, R>(round.newest::<R>(), round.watermark(), self.ballot);
                 self.accept(value)
             }
             Verdict::Pending => Step::Wait,

@@ -8,6 +8,7 @@ use crate::flaw::{Flaw, Rules};
 use crate::gate::{Gate, GateState};
 use crate::peer::rejection;
 use crate::register::corrupt::{discards_version, promises_without_body, substitute};
+use crate::register::stale::rejected_write_back;
 use crate::register::{self, Cell, Fetch};
 use crate::stamp::Stamp;
 use crate::version::{Request, Response, RowId, Version, VersionId};
@@ -56,6 +57,11 @@ pub(super) fn apply<S: Store, R: Rules>(
             return Ok((Response::Scan(snapshot), None));
         }
     };
+    if row == RowId::Version(VersionId::Null)
+        && let Some(reply) = rejected_write_back::<_, _, R>(gate, row_request)
+    {
+        return Ok((bare_response(row, reply, store.clock()), None));
+    }
     if let RowId::Version(id) = row
         && let Some(discarded) = discard::<S, R>(store, id, gate, row_request)?
     {

@@ -341,6 +341,10 @@ impl Value for Row {
         self.gate().is_some() || self.fence().is_some()
     }
 
+    fn is_versioned(&self) -> bool {
+        self.version().is_some_and(Value::is_versioned)
+    }
+
     fn is_listed(&self) -> bool {
         self.upload().is_none_or(Upload::is_unfinished)
             && self.bucket().is_none_or(|bucket| bucket.state != BucketState::Deleted)

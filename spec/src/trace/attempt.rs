@@ -76,6 +76,8 @@ pub enum AttemptKind {
         version: VersionId,
         /// The time of the last stamp under which the version may be proposed, in microseconds.
         until: u64,
+        /// Whether the subject is an attempt to write a version.
+        is_attempt: bool,
     },
     /// A [`Once`](crate::register::Once).
     Once {

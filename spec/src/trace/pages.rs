@@ -29,6 +29,11 @@ pub enum Omitted {
     Whole,
     /// The value is a [gate](crate::gate) or a shard's fence, which [keeps its stamp](Value::keeps_stamp).
     Gate,
+    /// The value is a [version](Value::is_versioned).
+    Version {
+        /// Whether it has an inline body that was included; `None` if it has no inline body.
+        has_body: Option<bool>,
+    },
 }
 
 /// A value that can appear in a recorded page.
@@ -174,6 +179,10 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
 impl Omitted {
     /// The placeholder for this row.
     pub fn of(row: &Row) -> Self {
+        if row.is_versioned() {
+            let has_body = (row.has_body() || !row.is_whole()).then(|| row.has_body());
+            return Omitted::Version { has_body };
+        }
         match (row.keeps_stamp(), row.is_whole(), row.has_body()) {
             (true, _, _) => Omitted::Gate,
             (false, false, _) => Omitted::Head,
@@ -189,11 +198,18 @@ impl Value for Omitted {
             Omitted::Head | Omitted::WithBody => Omitted::Head,
             Omitted::Whole => Omitted::Whole,
             Omitted::Gate => Omitted::Gate,
+            Omitted::Version { has_body } => Omitted::Version {
+                has_body: has_body.map(|_| false),
+            },
         }
     }
 
     fn is_whole(&self) -> bool {
-        *self != Omitted::Head
+        !matches!(self, Omitted::Head | Omitted::Version { has_body: Some(false) })
+    }
+
+    fn is_versioned(&self) -> bool {
+        matches!(self, Omitted::Version { .. })
     }
 
     fn keeps_stamp(&self) -> bool {

@@ -208,6 +208,10 @@ impl<P: Value> Value for Version<P> {
         self.body.object().is_none_or(Value::is_whole)
     }
 
+    fn is_versioned(&self) -> bool {
+        !self.is_legacy()
+    }
+
     fn is_marker(&self) -> bool {
         self.body.object().is_none()
     }

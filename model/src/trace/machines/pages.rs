@@ -29,6 +29,7 @@ impl ValueNames for OmittedValues {
             Omitted::WithBody => "a value with its inline body",
             Omitted::Whole => "a value",
             Omitted::Gate => "a gate",
+            Omitted::Version { .. } => "a version",
         };
         shape.to_owned()
     }

@@ -17,7 +17,6 @@ impl World {
         let holds = match exception {
             Exception::ForceDuringTransition | Exception::RunningLostNodes => reads_surviving_write,
             Exception::LateUnversionedPut
-            | Exception::OlderVersionCurrent
             | Exception::LostItemRow
             | Exception::PurgedDeletion
             | Exception::UndetectedStaleCopy => unreachable!("{exception:?} does not concern rows"),

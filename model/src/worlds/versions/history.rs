@@ -3,8 +3,9 @@
 //! The state of the key is a set of versions, and the current version is the one with the highest stamp. An
 //! acknowledged PUT adds a version that becomes current. An unconditional PUT whose outcome is unknown may add one
 //! version at any time after it started, in the position of its stamp. An unacknowledged unversioned PUT may
-//! replace the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock
-//! rules are restated here, so that they are checked against the implementation in `spec`.
+//! become the oldest version at any time, unless the key has a null version with a stamp. Any other operation with an
+//! unknown outcome takes effect at most once. The lock rules are restated here, so that they are checked against the
+//! implementation in `spec`.
 //!
 //! [`versions`](crate::worlds::versions) defines *stamp* and *legacy*.
 
@@ -69,7 +70,7 @@ pub(super) fn is_linearizable(world: &VersionWorld, state: &State, listings: Lis
     events.sort_by_key(|event| event.response.is_none());
     let required = events.iter().filter(|event| event.response.is_some());
     let required = required.map(|event| event.op).sum();
-    can_extend(world, &events, &key, (required, 0, 0), &mut BTreeSet::new())
+    can_extend(&events, &key, (required, 0, 0), &mut BTreeSet::new())
 }
 
 /// Whether an event can be needed to explain the history. An unacknowledged attempt with a stamped ID is needed only if
@@ -143,7 +144,6 @@ fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, e
 /// Whether a prefix can be extended to a linearization. The prefix leaves `key`, and contains the operations in `done`
 /// and the events in `used`. `dead_ends` caches the prefixes that cannot be extended.
 fn can_extend(
-    world: &VersionWorld,
     events: &[Event<'_>],
     key: &Key,
     (required, done, used): (u16, u16, u128),
@@ -161,20 +161,11 @@ fn can_extend(
         let outcome = event.execute(&mut next);
         let is_valid = match event.response {
             Some(response) => outcome.as_ref() == Some(response),
-            None if event.kind.writes_legacy() && !world.tolerates(Exception::OlderVersionCurrent) => {
-                next != *key && (next.len() == 1 || next.first() == key.first())
-            }
             None => next != *key,
         };
         let prefix = (used | 1 << index, next);
         if is_valid && !dead_ends.contains(&prefix) {
-            if can_extend(
-                world,
-                events,
-                &prefix.1,
-                (required, done | event.op, prefix.0),
-                dead_ends,
-            ) {
+            if can_extend(events, &prefix.1, (required, done | event.op, prefix.0), dead_ends) {
                 return true;
             }
             dead_ends.insert(prefix);
@@ -235,10 +226,13 @@ impl Event<'_> {
         }))
     }
 
-    /// An acknowledged unversioned PUT precedes every versioned write.
+    /// An acknowledged unversioned PUT precedes every versioned write, and no unversioned PUT replaces one.
     fn insert_legacy(&self, key: &mut Key) -> Option<Outcome<Object>> {
         let new = self.version.clone()?;
         if self.response.is_some() && !key.iter().all(Version::is_legacy) {
+            return None;
+        }
+        if key.iter().any(|old| old.id == VersionId::Null && !old.is_legacy()) {
             return None;
         }
         key.retain(|old| old.id != VersionId::Null);

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use trellis_cluster::Target;
-use trellis_cluster::deleted_with_bucket;
+use trellis_cluster::{Contention, Target, deleted_with_bucket};
 use trellis_env::seeded::NodeRules;
 use trellis_locks::Mutex;
 use trellis_s3api::encryption::{DEFAULT_KEY, Seal};
@@ -23,7 +22,7 @@ use trellis_s3api::object::hex;
 use trellis_spec::block::Finding;
 use trellis_spec::key_deletion::{Admission, AdmissionStep, WriteEnd, may_reuse_intent};
 use trellis_spec::register::Content;
-use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
+use trellis_spec::row::{Address, Blob, Entry, Row, VersionId, VersionedKey};
 
 use super::keyring::EncryptionKeys;
 use crate::api::entries;
@@ -186,26 +185,30 @@ impl EncryptionKeys {
             )));
         }
         coordinator.env.clock.sleep(lead).await;
-        self.fence_row(&intent.row, intent.until_us).await?;
+        // An inquiry is the garbage collector's check. Unless it finds the given version in the row, it ensures that no
+        // write up to the deadline can still take effect. A random version is never found.
+        let version = coordinator.fresh_version();
+        let finding = coordinator.inquire(&intent.row, version, intent.until_us).await;
+        self.require_fenced(&intent.row, version, finding).await?;
         // The intent of a versioned write names its *attempt log*, the row that lists its attempts. No attempt can be
         // added any more, so fence those that are listed.
         if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
             let found = coordinator.read_head(&Target::of(intent.row.clone())).await?;
             let log = found.live().and_then(Row::attempt_log);
             for attempt in log.map_or_else(Vec::new, |log| log.inquiries::<NodeRules>(&intent.row)) {
-                self.fence_row(&attempt.row, attempt.until).await?;
+                let finding = coordinator
+                    .inquire_attempt(&attempt, version, Contention::Expected)
+                    .await;
+                self.require_fenced(&attempt.row, version, finding).await?;
             }
         }
         Ok(())
     }
 
-    async fn fence_row(&self, row: &Address, until_us: u64) -> Result<(), StoreError> {
-        // `inquire` is the garbage collector's check. Unless it finds the given version in the row, it ensures that no
-        // write up to the deadline can still take effect. A random version is never found.
-        let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
-        match coordinator.inquire(row, version, until_us).await {
+    async fn require_fenced(&self, row: &Address, version: VersionId, finding: Finding<Row>) -> Result<(), StoreError> {
+        match finding {
             Finding::Dead(_) => Ok(()),
-            Finding::NoQuorum if deleted_with_bucket(coordinator, row, version).await.is_some() => Ok(()),
+            Finding::NoQuorum if deleted_with_bucket(&self.coordinator, row, version).await.is_some() => Ok(()),
             Finding::Alive(_) | Finding::NoQuorum => Err(StoreError::Unavailable(
                 "too few replicas responded for an object that was written with this key".to_owned(),
             )),

@@ -4,11 +4,12 @@ use core::marker::PhantomData;
 
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
+use crate::register::stale::choose;
 use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Value};
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
 use crate::version::command::{Command, Condition, Outcome, Step};
-use crate::version::row::{RowId, Version, VersionId, ballot_of, op_id, version_in};
+use crate::version::row::{RowId, Version, VersionId, op_id, version_in};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Starts an update under the most recent stamp, which must be unused. Each update has a separate operation ID, so
@@ -42,14 +43,12 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             true => earlier_ms.max(clock_ms),
             false => earlier_ms.min(clock_ms),
         });
-        if ballot_of(row) > ballot_of(self.evidence.newest.as_ref()) {
-            self.evidence.newest = row.map(Accepted::head);
-        }
+        self.evidence.promised.extend(row.map(Accepted::head));
     }
 
     /// Records the version that a deletion would remove, if `step` is a new proposal of one.
     pub(super) fn record_removal<O>(&mut self, step: &register::Step<Version<P>, O>) {
-        let old = self.evidence.newest.as_ref();
+        let old = choose::<_, R>(self.evidence.promised.iter());
         if matches!(self.command, Command::DeleteVersion(..) | Command::DeleteVersionIf(..))
             && let register::Step::Ask(round_request) = step
             && let register::Request::Accept(new) = &round_request.request

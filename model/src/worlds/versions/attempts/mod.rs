@@ -14,6 +14,7 @@
 //! | `+` | The writer retries under a higher stamp, regardless of what became of its previous attempt |
 //! | `C` | A request to complete a multipart upload. It sends its attempt only if all earlier ones are dead. A script has no other writers besides these, and `+` then follows only an attempt that no replica has stored. |
 //! | `L` | In the first position: the object is from before versioning |
+//! | `V` | In the first position: two replicas hold another object from before versioning, under a stamp above all attempts |
 //!
 //! The request of an attempt reaches each replica at any later time or never, and each version can be deleted by ID.
 //! Every other operation on a row is one step on any quorum.
@@ -32,7 +33,7 @@ use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording,
 use trellis_spec::version::lock::Bypass;
 use trellis_spec::version::{Command, Outcome, RowId, VersionId};
 
-use self::rows::{KEY, Log, OBJECT, Replicas, null_row};
+use self::rows::{KEY, Log, OBJECT, Replicas};
 use super::{REPLICAS, describe};
 use crate::story::elements::{Event, Party};
 use crate::story::narrated::{Lifeline, Narrated};
@@ -49,6 +50,8 @@ const COLLECTIONS: u64 = 2;
 pub struct AttemptWorld {
     lines: Vec<Line>,
     is_legacy: bool,
+    /// Whether a majority holds another object from before versioning, whose writer had a fast clock.
+    has_other_object: bool,
     records_early: bool,
     /// Whether the writers are requests to complete one multipart upload.
     is_completion: bool,
@@ -124,7 +127,7 @@ impl AttemptWorld {
         let is_completion = script.starts_with('C');
         let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
         let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
-        for (index, letter) in (1..).zip(script.trim_start_matches('L').chars()) {
+        for (index, letter) in (1..).zip(script.trim_start_matches(['L', 'V']).chars()) {
             let retried = lines.last().filter(|_| letter == '+');
             let stamp = Stamp::new(100 * index, 2 * index);
             let id = match retried.map_or(letter == 'N', |line| line.attempt.id == VersionId::Null) {
@@ -141,6 +144,7 @@ impl AttemptWorld {
         AttemptWorld {
             lines,
             is_legacy,
+            has_other_object: script.starts_with('V'),
             records_early: script.starts_with('E'),
             is_completion,
             ids,
@@ -205,9 +209,7 @@ impl AttemptWorld {
             return self.append_completion(state, index, excluded);
         };
         let incarnation = Incarnation(attempt.stamp.by.0 + 70);
-        let (finding, _) = state
-            .replicas
-            .inquire(excluded, incarnation, inquiry.row, inquiry.until);
+        let (finding, _) = state.replicas.inquire(excluded, incarnation, Some(inquiry));
         state.attempts[index] = match finding {
             Finding::Dead(_) => Progress::Examining(seen, dead + 1),
             Finding::Alive(_) | Finding::NoQuorum => Progress::Abandoned,
@@ -227,8 +229,7 @@ impl AttemptWorld {
         let incarnation = Incarnation(60);
         let is_dead = match state.blocks {
             Blocks::Kept if self.is_legacy => {
-                let (Finding::Dead(_), gate) = state.replicas.inquire(excluded, incarnation, null_row(), DEADLINE)
-                else {
+                let (Finding::Dead(_), gate) = state.replicas.inquire(excluded, incarnation, None) else {
                     return;
                 };
                 state.blocks = Blocks::Unreferenced;
@@ -262,9 +263,7 @@ fn collect_log(state: &mut State, excluded: usize) {
         .map(|log| log.inquiries::<MutantRules>(&address))
         .unwrap_or_default();
     if let Some(inquiry) = inquiries.into_iter().rev().nth(proofs.len())
-        && let (Finding::Dead(proof), _) = state
-            .replicas
-            .inquire(excluded, incarnation, inquiry.row, inquiry.until)
+        && let (Finding::Dead(proof), _) = state.replicas.inquire(excluded, incarnation, Some(inquiry))
     {
         proofs.push(proof);
     }
@@ -276,8 +275,12 @@ impl Model for AttemptWorld {
 
     fn init_states(&self) -> Vec<State> {
         let ownership = |line: &Line| line.source.map_or(Ownership::Own, |_| Ownership::Shared);
+        let mut replicas = Replicas::new(self.is_legacy);
+        if self.has_other_object {
+            replicas.store_other_object();
+        }
         vec![State {
-            replicas: Replicas::new(self.is_legacy),
+            replicas,
             log: Log::default(),
             attempts: (self.lines.iter())
                 .map(|line| match self.is_completion {

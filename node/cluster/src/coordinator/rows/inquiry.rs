@@ -10,13 +10,14 @@ use trellis_spec::block::usage::RESTORED_UNTIL;
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::Gate;
 use trellis_spec::listing::ReplyFilter;
+use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::recovery::must_search_versions;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row, VersionId, VersionedKey, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::RowId;
 use trellis_spec::version::VersionId::Null;
-use trellis_spec::version::attempts::must_read_log;
+use trellis_spec::version::attempts::{AttemptInquiry, must_read_log};
 
 use super::operations::ClusterError;
 use crate::coordinator::quorum::replies::Rejections;
@@ -51,7 +52,8 @@ impl Coordinator {
         contention: Contention,
     ) -> Finding<Row> {
         let recovery = self.recovery.now();
-        let AttemptResult { outcome, gate, .. } = self.inquire_row(owner, version, until_us, contention).await;
+        let inquiry = |sets| Inquiry::new(sets, owner.clone(), version, until_us);
+        let AttemptResult { outcome, gate, .. } = self.inquire_row(owner, &inquiry, contention).await;
         let Some(key) = owner.versioned_key().filter(|_| matches!(outcome, Finding::Dead(_))) else {
             return outcome;
         };
@@ -125,13 +127,23 @@ impl Coordinator {
         }
     }
 
-    /// The inquiry on this one row, regardless of restored versions that share the object.
+    /// Determines whether an attempt in a log has stored `object`, or still can.
+    pub async fn inquire_attempt(
+        &self,
+        attempt: &AttemptInquiry,
+        object: VersionId,
+        contention: Contention,
+    ) -> Finding<Row> {
+        let inquiry = |sets| Inquiry::new(sets, attempt.row.clone(), object, attempt.until).of_attempt(true);
+        self.inquire_row(&attempt.row, &inquiry, contention).await.outcome
+    }
+
+    /// Runs an inquiry on this one row, regardless of restored versions that share the object.
     #[boxed]
-    pub(crate) async fn inquire_row(
+    async fn inquire_row(
         &self,
         owner: &Address,
-        version: VersionId,
-        until_us: u64,
+        inquiry: &(dyn Fn(ReplicaSets) -> Inquiry<Row, NodeRules> + Sync),
         contention: Contention,
     ) -> AttemptResult<Finding<Row>> {
         let recovery = self.recovery.now();
@@ -146,7 +158,7 @@ impl Coordinator {
             };
         }
         let place = self.place_at(owner);
-        let inquiry: Inquiry<Row, NodeRules> = Inquiry::new(place.sets.clone(), owner.clone(), version, until_us);
+        let inquiry = inquiry(place.sets.clone());
         let target = Target::of(owner.clone());
         let mut result = self.run(&target, place, inquiry, Stamp::ZERO, contention).await;
         if !recovery.proves_absence::<NodeRules>(self.recovery.now()) {

@@ -296,11 +296,7 @@ impl Coordinator {
     pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> LogVerdict {
         let mut proofs = Vec::new();
         for inquiry in log.inquiries::<NodeRules>(address).into_iter().rev() {
-            match self
-                .inquire_row(&inquiry.row, log.object, inquiry.until, contention)
-                .await
-                .outcome
-            {
+            match self.inquire_attempt(&inquiry, log.object, contention).await {
                 Finding::Dead(proof) => proofs.push(proof),
                 Finding::Alive(row) => return self.examine_version(address, &row).await,
                 Finding::NoQuorum => return LogVerdict::Undecided,
