@@ -41,6 +41,7 @@ use crate::common::reader::read;
 use crate::layouts::Layouts;
 use crate::permit::{Permit, Removal};
 use crate::trace::Recorder;
+use data::Check;
 use free_space::SpaceTracker;
 
 pub(crate) use deletion::DeleteOutcome;
@@ -104,17 +105,19 @@ impl BlockStore {
         &self.inner.references
     }
 
-    /// Stores a reference, and the block's data if it is supplied.
+    /// Stores a reference of a client's write, and the block's data if it is supplied. Otherwise, the local data is
+    /// verified as for a read.
     pub async fn store(
         &self,
         partition: Partition,
         reference: BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, BlockStoreError> {
-        self.store_within(partition, reference, block, SpaceClass::New).await
+        let terms = (SpaceClass::New, Check::Checksums);
+        self.store_on_terms(partition, reference, block, terms).await
     }
 
-    /// Like [`Self::store`], with this class of space for the reference.
+    /// Like [`Self::store`], for background work: the reference has this class of space, and local data is hashed.
     pub(crate) async fn store_within(
         &self,
         partition: Partition,
@@ -122,9 +125,20 @@ impl BlockStore {
         block: Option<Block>,
         class: SpaceClass,
     ) -> Result<CallReply, BlockStoreError> {
+        let terms = (class, Check::Hash);
+        self.store_on_terms(partition, reference, block, terms).await
+    }
+
+    async fn store_on_terms(
+        &self,
+        partition: Partition,
+        reference: BlockReference,
+        block: Option<Block>,
+        terms: (SpaceClass, Check),
+    ) -> Result<CallReply, BlockStoreError> {
         let (inner, env) = (self.inner.clone(), self.env.clone());
         self.run_to_completion("store a block locally", async move {
-            let result = inner.lock_and_store(partition, &reference, block, class).await;
+            let result = inner.lock_and_store(partition, &reference, block, terms).await;
             if let Ok(reply) = &result {
                 inner.space.record(reply, env.clock.monotonic());
             }
@@ -261,11 +275,11 @@ impl Inner {
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
-        class: SpaceClass,
+        terms: (SpaceClass, Check),
     ) -> Result<CallReply, BlockStoreError> {
         let _lock = self.lock(reference.block).await;
         self.suspects.storing(reference.block);
-        let result = self.store(partition, reference, block, class).await;
+        let result = self.store(partition, reference, block, terms).await;
         match &result {
             Ok(CallReply::Stored) => self.suspects.remove(reference.block),
             Ok(_) | Err(_) => self.suspects.not_stored(reference.block),
@@ -279,7 +293,7 @@ impl Inner {
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
-        class: SpaceClass,
+        (class, check): (SpaceClass, Check),
     ) -> Result<CallReply, BlockStoreError> {
         let payload = block.as_ref().map_or(StorePayload::Nothing, |_| StorePayload::Data);
         let mut block = block;
@@ -305,7 +319,7 @@ impl Inner {
                     }
                     StoreEvent::Done(step)
                 }
-                StoreStep::Look => StoreEvent::Looked(self.verify(reference.block).await),
+                StoreStep::Look => StoreEvent::Looked(self.verify(reference.block, check).await),
                 StoreStep::Reply(result) => break result,
             };
             step = storing.on(event);

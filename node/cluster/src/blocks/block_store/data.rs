@@ -4,9 +4,48 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trellis_env::Boxed;
-use trellis_storage::{Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, PresentBlocks, Urgency};
+use trellis_spec::block::Data;
+use trellis_storage::fragment::FragmentFile;
+use trellis_storage::{
+    BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlockWalk, BlocksError, CachedBlock, PresentBlocks, Urgency,
+};
 
-use super::BlockStore;
+use super::{BlockStore, Inner};
+
+/// How a file is verified.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    /// By its hash.
+    Hash,
+    /// As by a read: by the checksums of its chunks, or by its hash if one is missing or wrong.
+    Checksums,
+    /// Likewise, and it must end with the trailer of a fragment, which those checksums may not cover.
+    FragmentChecksums,
+}
+
+impl Inner {
+    /// Reads and verifies a file instead of only checking that it exists, because a row may refer only to verified data.
+    pub(super) async fn verify(&self, name: BlockName, check: Check) -> Data {
+        let mut result = match check {
+            Check::Hash => self.blocks.get(name).await,
+            Check::Checksums | Check::FragmentChecksums => self.blocks.read_within(name, 0..BLOCK_MAX_BYTES).await,
+        };
+        let lacks_trailer =
+            |content: &Bytes| check == Check::FragmentChecksums && FragmentFile::parse(content).is_none();
+        if matches!(&result, Ok(Some(content)) if lacks_trailer(content)) {
+            // This finds the file corrupt, and sets it aside.
+            result = self.blocks.get(name).await;
+        }
+        match result {
+            Ok(Some(_)) => Data::Verified,
+            Ok(None) => Data::Absent,
+            Err(error) => {
+                tracing::error!(%error, "cannot read a block; requesting its data again");
+                Data::Absent
+            }
+        }
+    }
+}
 
 impl BlockStore {
     /// The block's verified data, or `None` if it is not stored here.

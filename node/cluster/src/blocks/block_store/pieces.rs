@@ -13,6 +13,7 @@ use trellis_spec::row::{BlockName, BlockReference};
 use trellis_spec::share::{Fragment, Pieces, Share, is_source};
 use trellis_storage::{Block, BlocksError, fragment};
 
+use super::data::Check;
 use super::{BlockStore, Inner, LOOKUP_BLOCKS};
 use crate::blocks::presence::{LocalCopy, LocalReference};
 
@@ -114,7 +115,11 @@ impl BlockStore {
         }
         let _lock = self.inner.lock(name).await;
         if let Share::Fragment(piece) = share
-            && self.inner.verify(fragment::name_of(name, piece)).await == Data::Absent
+            && self
+                .inner
+                .verify(fragment::name_of(name, piece), Check::FragmentChecksums)
+                .await
+                == Data::Absent
         {
             return false;
         }
@@ -269,19 +274,6 @@ impl Inner {
             (false, _) if files.error.is_some() => LocalCopy::Unknown,
             (false, true) => LocalCopy::NotNeeded,
             (false, false) => LocalCopy::Absent,
-        }
-    }
-
-    /// Reads and verifies the data instead of only checking that it exists, because a row may refer only to verified
-    /// data.
-    pub(super) async fn verify(&self, name: BlockName) -> Data {
-        match self.blocks.get(name).await {
-            Ok(Some(_)) => Data::Verified,
-            Ok(None) => Data::Absent,
-            Err(error) => {
-                tracing::error!(%error, "cannot read a block; requesting its data again");
-                Data::Absent
-            }
         }
     }
 }

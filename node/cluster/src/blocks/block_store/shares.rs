@@ -14,6 +14,7 @@ use trellis_spec::share::{LocalBlock, Pieces, REFERENCES_MAX, Share, may_cut, re
 use trellis_storage::fragment::{self, FragmentFile};
 use trellis_storage::{Block, BlocksError, SpaceClass};
 
+use super::data::Check;
 use super::pieces::files_of;
 use super::{BlockStore, BlockStoreError, Inner};
 use crate::blocks::conversions::{ConversionQueue, SettingsHash};
@@ -112,7 +113,7 @@ impl BlockStore {
     fn remove_fragments(&self, name: BlockName) -> Outcome<'_, ()> {
         self.locked(name, move |inner| async move {
             let stored = inner.files(name).await.pieces;
-            let is_verified = stored != Pieces::COPY && inner.verify(name).await == Data::Verified;
+            let is_verified = stored != Pieces::COPY && inner.verify(name, Check::Hash).await == Data::Verified;
             let verified = if is_verified { Pieces::COPY } else { Pieces::NONE };
             let fragments = redundant::<NodeRules>(stored, verified);
             assert!(

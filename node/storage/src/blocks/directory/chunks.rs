@@ -132,7 +132,8 @@ impl BlockDir {
         };
         let Some(data) = data else { return Ok(None) };
         let stored = checksums.get(first_chunk * CHECKSUM_BYTES..).unwrap_or_default();
-        let computed = self::checksums(&data);
+        // The data includes a fragment's trailer only if it is the entire file. The trailer has its own checksum.
+        let computed = file_checksums(name, &data);
         let is_valid = stored.starts_with(&computed) && (data.len() >= needed_bytes || stored.len() == computed.len());
         let within = within.start - from..within.end.saturating_sub(from);
         if is_valid {

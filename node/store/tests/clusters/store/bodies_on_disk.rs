@@ -11,7 +11,7 @@ use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::{GetObject, ObjectStore, PutObject};
+use trellis_s3api::store::{CopyObject, GetObject, ObjectStore, PutObject};
 
 use super::collection_on_disk::{NodeRun, start_node_with};
 use crate::fixtures::origin;
@@ -80,4 +80,47 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
         "the only replica is corrupt"
     );
     assert!(!blocks[0].exists(), "the corrupt block must be quarantined");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_does_not_share_a_damaged_block() {
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        |content| content[BLOCK_BYTES - 1] ^= 1,
+        |content| content.truncate(BLOCK_BYTES - 1),
+        |content| content.truncate(2 << 16),
+        Vec::clear,
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        let dir = TempDir::new().unwrap();
+        let node = start_node_with(dir.path(), &Arc::default(), BLOCK_BYTES);
+        let origin = origin();
+        let name = BucketName::parse("bucket").unwrap();
+        let bucket = node.store.create_bucket(&origin, &name, None).await.unwrap();
+        let [source, target] = ["source", "copy"].map(|name| ObjectKey::parse(name).unwrap());
+        let body = Body::from_bytes(Vec::from_iter((0_u32..75_000).flat_map(u32::to_le_bytes)));
+        let put = node
+            .store
+            .put_object(&origin, &bucket, &source, PutObject::default(), body);
+        put.await.unwrap();
+        let copy = async || {
+            let reader = node
+                .store
+                .get_object(GetObject::current(&bucket, &source))
+                .await
+                .result?;
+            node.store
+                .copy_object(&origin, reader, &bucket, &target, CopyObject::default())
+                .await
+        };
+        copy().await.unwrap();
+
+        let [block] = &full_blocks(&dir.path().join("blocks"))[..] else {
+            panic!("the copy must share the only block");
+        };
+        let mut content = fs::read(block).unwrap();
+        damage(&mut content);
+        fs::write(block, content).unwrap();
+        assert!(copy().await.is_err(), "damage {number}");
+        assert!(!block.exists(), "damage {number}: the block must be quarantined");
+    }
 }
