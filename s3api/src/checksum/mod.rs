@@ -1,6 +1,7 @@
 //! The checksums of S3: their values, text forms, incremental computation, and combination across parts.
 
 pub(crate) mod batch;
+mod combine;
 
 use std::hash::Hasher as _;
 
@@ -372,7 +373,7 @@ impl Checksum {
             (Checksum::Crc64Nvme(a), Checksum::Crc64Nvme(b)) => (Crc::Crc64Nvme, a, b),
             _ => return None,
         };
-        Some(crc.value(crc_fast::checksum_combine(crc.algorithm(), a, b, len)))
+        Some(crc.value(crc.combine(a, b, len)))
     }
 }
 
