@@ -86,8 +86,10 @@ impl Certificates {
         let fingerprints = fingerprints(&files);
         let keys = Arc::new(Keys(Mutex::new(Arc::new(read_all(&files)?))));
         #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let provider = Arc::new(ring::default_provider());
-        let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let mut provider = ring::default_provider();
+        // rustls would prefer P-384, for which clients send no key share. That costs a round trip and a millisecond.
+        provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
+        let builder = ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
         let mut config = builder
             .expect("the provider has suites for all versions")
             .with_no_client_auth()

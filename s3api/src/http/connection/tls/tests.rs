@@ -59,6 +59,31 @@ fn certificate_is_selected_by_server_name() {
 }
 
 #[test]
+fn handshake_of_a_typical_client_takes_one_round_trip() {
+    use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, ServerConnection};
+
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
+    let mut provider = ring::default_provider();
+    // Like OpenSSL, the client offers P-384, but sends a key share only for X25519.
+    provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP384R1];
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
+    let config = builder
+        .unwrap()
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth();
+    let mut client = ClientConnection::new(Arc::new(config), "a.example".try_into().unwrap()).unwrap();
+    let mut hello = Vec::new();
+    client.write_tls(&mut hello).unwrap();
+
+    let mut server = ServerConnection::new(certificates.0.config.clone()).unwrap();
+    server.read_tls(&mut &hello[..]).unwrap();
+    server.process_new_packets().unwrap();
+    assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
+}
+
+#[test]
 fn errors_for_unusable_files_state_the_cause_and_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let (good, other) = (pair(&["a.example"]), pair(&["b.example"]));
