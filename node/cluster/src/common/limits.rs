@@ -177,6 +177,11 @@ impl Limits {
         self.block_bytes.min(1 << 20)
     }
 
+    /// The memory in which uploads may receive blocks that are not small.
+    pub(crate) fn large_block_memory_kib(&self) -> usize {
+        (self.blocks_in_flight_bytes / 2) >> 10
+    }
+
     /// The periods for which data outlives its version.
     pub fn grace_periods(&self) -> GracePeriods {
         GracePeriods {

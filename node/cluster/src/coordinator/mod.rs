@@ -114,7 +114,7 @@ impl Coordinator {
             recovery,
             scheduler: Scheduler::new(env.clone(), limits.small_block_bytes()),
             uplink: Uplink::default(),
-            large_block_memory: Semaphore::new((limits.blocks_in_flight_bytes / 2) >> 10),
+            large_block_memory: Semaphore::new(limits.large_block_memory_kib()),
             accounts: background::Accounts::default(),
             storage_cache: shares::StorageCache::default(),
             dots: Dots::default(),

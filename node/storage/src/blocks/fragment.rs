@@ -20,7 +20,7 @@ use bytes::Bytes;
 use sia_reed_solomon::ReedSolomon;
 use trellis_spec::share::{Code, Fragment};
 
-use super::hashing::hash_block;
+use super::hashing::{hash_block, hash_blocks};
 use super::{Block, BlockName};
 
 const HASH_BYTES: usize = size_of::<BlockName>();
@@ -127,7 +127,7 @@ pub fn cut(block: &Block, fragment: Fragment) -> Block {
     );
     let code = fragment.code();
     let fragments = encode(code, block.data());
-    let mut trailer: Vec<u8> = fragments.iter().flat_map(|data| hash_block(data).0).collect();
+    let mut trailer: Vec<u8> = hash_blocks(&fragments).into_iter().flat_map(|name| name.0).collect();
     trailer.extend(block.name().0);
     trailer.extend(block_length(block.data()).to_le_bytes());
     trailer.extend([code.data(), code.parity(), fragment.slot()]);

@@ -25,6 +25,18 @@ pub(super) fn hash_block(data: &[u8]) -> BlockName {
     to_block_name(&params().hash(data))
 }
 
+/// The hash of each block.
+pub(super) fn hash_blocks(blocks: &[impl AsRef<[u8]>]) -> Vec<BlockName> {
+    let params = params();
+    // Four lanes take hardly longer than two, and less time than two and one, so a duplicate fills the last lane.
+    let padding = blocks.last().filter(|_| blocks.len() % MAX_DEGREE == 3);
+    let lanes = blocks.iter().chain(padding);
+    let mut hashes = Vec::from_iter(lanes.map(|data| HashManyJob::new(&params, data.as_ref())));
+    hash_many(&mut hashes);
+    let hashes = hashes.iter().take(blocks.len());
+    hashes.map(|hash| to_block_name(&hash.to_hash())).collect()
+}
+
 fn params() -> Params {
     let mut params = Params::new();
     params.hash_length(size_of::<BlockName>());
@@ -121,10 +133,7 @@ impl HashQueue {
 }
 
 fn hash_batch(jobs: Vec<Job>) {
-    let params = params();
-    let mut hashes: Vec<HashManyJob<'_>> = jobs.iter().map(|job| HashManyJob::new(&params, &job.data)).collect();
-    hash_many(&mut hashes);
-    let names: Vec<BlockName> = hashes.iter().map(|hash| to_block_name(&hash.to_hash())).collect();
+    let names = hash_blocks(&Vec::from_iter(jobs.iter().map(|job| &job.data)));
     for (job, name) in jobs.into_iter().zip(names) {
         // The caller may have dropped the receiver.
         let _ = job.result.send(Block::verified(name, job.data));

@@ -138,6 +138,11 @@ impl Coordinator {
         self.large_block_memory.try_acquire_many(kib).ok()
     }
 
+    /// The memory that uploads have reserved with [`Self::try_use_large_blocks`].
+    pub fn large_block_bytes(&self) -> usize {
+        (self.limits.large_block_memory_kib() - self.large_block_memory.available_permits()) << 10
+    }
+
     /// The number of replicas to which a source passes a block on, or 1 on fast links. They share its uplink, so an
     /// upload needs that many times more blocks in flight to keep all sources busy.
     pub fn chain_targets(&self) -> usize {

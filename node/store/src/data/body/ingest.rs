@@ -117,10 +117,12 @@ pub(crate) async fn ingest(
             window
         };
         let is_batched = window >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
-        let urgency = if incoming.is_exhausted() || !is_batched {
-            Urgency::Now
-        } else {
+        // An SDK sends several parts at once. Each has only two blocks, so only the other parts can fill its batch.
+        let has_companions = large_blocks.is_some() && coordinator.large_block_bytes() > 2 * limits.block_bytes;
+        let urgency = if is_batched && (has_companions || !incoming.is_exhausted()) {
             Urgency::WithOthers
+        } else {
+            Urgency::Now
         };
         upload.push(block, urgency).await?;
         block = incoming.block(block_bytes).await?;
