@@ -1,7 +1,7 @@
 //! S3 listings, with delimiters, common prefixes and page limits, built on a store's ordered scan.
 //!
-//! [`ListingBuilder`] does no I/O: it returns the next scan to run and consumes the resulting page. After a common
-//! prefix, the scan resumes at the prefix's successor, so that listing "directories" does not read their contents.
+//! After a common prefix, the scan resumes at the prefix's successor, so that listing "directories" does not read their
+//! contents.
 
 mod folders;
 
@@ -13,6 +13,7 @@ use super::scan::{ListedObject, Page, Scan, UploadBound, UploadInfo, UploadScan}
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::http::connection::now;
+pub(super) use folders::Guesses;
 
 /// The maximum number of entries on a page.
 pub const PAGE_MAX_ENTRIES: usize = 1000;
@@ -75,9 +76,11 @@ pub trait Listed {
     fn key(&self) -> &str;
 }
 
+type ScanResult<T> = Result<Page<T, UploadBound>, StoreError>;
+
 /// Builds one page of a listing from successive scans.
 #[derive(Debug)]
-pub struct ListingBuilder<T> {
+pub(super) struct ListingBuilder<T> {
     query: Query,
     entries: Vec<Entry<T>>,
     /// The first entry that did not fit.
@@ -108,18 +111,12 @@ pub(crate) async fn list_objects_until(
     query: Query,
     is_late: impl Fn() -> bool,
 ) -> Result<Listing<ListedObject>, StoreError> {
+    let scan = |UploadScan { prefix, from, limit }| async move {
+        let from = from.into_key();
+        Ok(store.scan(bucket, Scan { prefix, from, limit }).await?.into())
+    };
     let mut builder = ListingBuilder::new(query);
-    let mut scans_ahead = true;
-    while let Some(scan) = builder.next_key_scan() {
-        if scans_ahead && builder.skips_folder() {
-            // The pages are short, so guesses that have not helped would slow down the rest of the listing.
-            scans_ahead = Box::pin(builder.scan_ahead(store, bucket)).await?;
-        } else {
-            let page = store.scan(bucket, scan).await?;
-            builder.add_key_page(page.entries, page.resume);
-        }
-        builder.shorten_if(is_late());
-    }
+    builder.fill(Some(Guesses { store, bucket }), scan, is_late).await?;
     Ok(builder.finish())
 }
 
@@ -139,22 +136,19 @@ pub(crate) async fn list_uploads_until(
     query: Query,
     is_late: impl Fn() -> bool,
 ) -> Result<Listing<UploadInfo>, StoreError> {
+    let scan = |scan| async move {
+        let Page { entries, resume } = store.scan_uploads(bucket, scan).await?;
+        let resume = resume.map(|(key, id)| UploadBound::After(key, id));
+        Ok(Page { entries, resume })
+    };
     let mut builder = ListingBuilder::new(query);
-    while let Some((prefix, from, limit)) = builder.next_scan() {
-        let page = store.scan_uploads(bucket, UploadScan { prefix, from, limit }).await?;
-        let resume = page.resume.map(|(key, id)| UploadBound::After(key, id));
-        builder.add_page(Page {
-            entries: page.entries,
-            resume,
-        });
-        builder.shorten_if(is_late());
-    }
+    builder.fill(None, scan, is_late).await?;
     Ok(builder.finish())
 }
 
 impl<T: Listed> ListingBuilder<T> {
     /// Starts a listing.
-    pub fn new(query: Query) -> ListingBuilder<T> {
+    pub(super) fn new(query: Query) -> ListingBuilder<T> {
         let state = if query.limit == 0 {
             Progress::End
         } else {
@@ -168,21 +162,46 @@ impl<T: Listed> ListingBuilder<T> {
         }
     }
 
-    /// The prefix, start and limit of the next scan, or `None` if the page is complete.
-    pub fn next_scan(&self) -> Option<(String, UploadBound, usize)> {
+    /// Completes the page with the results of `scan`. With `guesses`, it skips several folders in one round trip.
+    pub(super) async fn fill<F: Future<Output = ScanResult<T>>>(
+        &mut self,
+        mut guesses: Option<Guesses<'_>>,
+        scan: impl Fn(UploadScan) -> F,
+        is_late: impl Fn() -> bool,
+    ) -> Result<(), StoreError> {
+        let mut is_first = true;
+        while let Some(next) = self.next_scan() {
+            let planned = match guesses.filter(|_| self.may_skip_folder(is_first)) {
+                Some(guesses) => Box::pin(self.rehearse(guesses, is_first)).await,
+                None => Vec::new(),
+            };
+            if planned.is_empty() {
+                self.add_page(scan(next).await?);
+            } else if !Box::pin(self.scan_ahead(planned, &scan)).await? {
+                // The pages are short, so guesses that have not helped would slow down the rest of the listing.
+                guesses = None;
+            }
+            is_first = false;
+            self.shorten_if(is_late());
+        }
+        Ok(())
+    }
+
+    /// The next scan, or `None` if the page is complete.
+    fn next_scan(&self) -> Option<UploadScan> {
         match &self.state {
             // The extra entry shows whether the listing is truncated.
-            Progress::From(from) => Some((
-                self.query.prefix.clone(),
-                from.clone(),
-                self.query.limit - self.entries.len() + 1,
-            )),
+            Progress::From(from) => Some(UploadScan {
+                prefix: self.query.prefix.clone(),
+                from: from.clone(),
+                limit: self.query.limit - self.entries.len() + 1,
+            }),
             Progress::Full | Progress::End => None,
         }
     }
 
     /// Adds the result of the scan that [`next_scan`](Self::next_scan) returned.
-    pub fn add_page(&mut self, page: Page<T, UploadBound>) {
+    fn add_page(&mut self, page: Page<T, UploadBound>) {
         for item in page.entries {
             if !self.push(item) {
                 self.state = Progress::Full;
@@ -200,24 +219,8 @@ impl<T: Listed> ListingBuilder<T> {
         };
     }
 
-    /// Like [`Self::next_scan`], for a listing with one item per key.
-    fn next_key_scan(&self) -> Option<Scan> {
-        let (prefix, from, limit) = self.next_scan()?;
-        let from = match from {
-            UploadBound::Key(bound) => bound,
-            UploadBound::After(key, _) => Bound::Excluded(key),
-        };
-        Some(Scan { prefix, from, limit })
-    }
-
-    /// Like [`Self::add_page`], for a listing with one item per key.
-    fn add_key_page(&mut self, entries: Vec<T>, last_key: Option<String>) {
-        let resume = last_key.map(|key| UploadBound::Key(Bound::Excluded(key)));
-        self.add_page(Page { entries, resume });
-    }
-
     /// Adds no further entries, unless the page is empty. One more scan still shows whether it is truncated.
-    pub(super) fn shorten_if(&mut self, is_late: bool) {
+    fn shorten_if(&mut self, is_late: bool) {
         if is_late && !self.entries.is_empty() {
             self.query.limit = self.entries.len();
         }
@@ -229,7 +232,7 @@ impl<T: Listed> ListingBuilder<T> {
     }
 
     /// Returns the page.
-    pub fn finish(self) -> Listing<T> {
+    pub(super) fn finish(self) -> Listing<T> {
         Listing {
             entries: self.entries,
             truncated: self.state == Progress::Full,
@@ -287,7 +290,22 @@ impl Query {
     }
 }
 
+impl<T> From<Page<T, String>> for Page<T, UploadBound> {
+    fn from(Page { entries, resume }: Page<T, String>) -> Self {
+        let resume = resume.map(|key| UploadBound::Key(Bound::Excluded(key)));
+        Page { entries, resume }
+    }
+}
+
 impl UploadBound {
+    /// The position in a listing with one item per key.
+    fn into_key(self) -> Bound<String> {
+        match self {
+            UploadBound::Key(bound) => bound,
+            UploadBound::After(key, _) => Bound::Excluded(key),
+        }
+    }
+
     fn key(&self) -> Option<&str> {
         match self {
             UploadBound::Key(Bound::Included(key) | Bound::Excluded(key)) | UploadBound::After(key, _) => Some(key),

@@ -10,8 +10,8 @@
 use std::ops::Bound;
 
 use super::ObjectStore;
-use super::listing::{Entry, Listed, Listing, ListingBuilder, Query};
-use super::scan::{ListedObject, Page, UploadBound, UploadId};
+use super::listing::{Entry, Guesses, Listed, Listing, ListingBuilder, Query};
+use super::scan::{ListedObject, Page, UploadBound, UploadId, UploadScan};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -142,8 +142,7 @@ pub(crate) async fn list_version_page_until(
     with_tokens: bool,
     is_late: impl Fn() -> bool,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
-    let mut builder = ListingBuilder::new(query);
-    while let Some((prefix, from, limit)) = builder.next_scan() {
+    let scan = |UploadScan { prefix, from, limit }| async move {
         let from = match from {
             UploadBound::Key(bound) => VersionBound::Key(bound),
             UploadBound::After(key, UploadId(id)) => {
@@ -156,13 +155,12 @@ pub(crate) async fn list_version_page_until(
             limit,
             with_tokens,
         };
-        let page = store.scan_versions(bucket, scan).await?;
-        builder.add_page(Page {
-            entries: page.entries,
-            resume: page.resume.map(UploadBound::from),
-        });
-        builder.shorten_if(is_late());
-    }
+        let Page { entries, resume } = store.scan_versions(bucket, scan).await?;
+        let resume = resume.map(UploadBound::from);
+        Ok(Page { entries, resume })
+    };
+    let mut builder = ListingBuilder::new(query);
+    builder.fill(Some(Guesses { store, bucket }), scan, is_late).await?;
     let next = builder
         .boundary()
         .map(|(last, following)| position_between(store, last, following));

@@ -17,9 +17,9 @@ impl Listed for Key {
 fn list(keys: &[&str], query: Query, scan_limit: usize) -> (Vec<String>, bool, usize) {
     let mut builder = ListingBuilder::<Key>::new(query);
     let mut scans = 0;
-    while let Some((prefix, from, limit)) = builder.next_scan() {
+    while let Some(scan) = builder.next_scan() {
         scans += 1;
-        let scan = UploadScan { prefix, from, limit };
+        let limit = scan.limit;
         let id = UploadId(String::new());
         let mut rows: Vec<Key> = keys
             .iter()
@@ -60,7 +60,7 @@ fn late_page_ends_after_its_first_entries_and_is_truncated_only_if_more_follow()
             builder.add_page(Page { entries, resume });
             builder.shorten_if(true);
         }
-        assert_eq!(builder.next_scan().map(|(.., limit)| limit), Some(1));
+        assert_eq!(builder.next_scan().map(|scan| scan.limit), Some(1));
         builder.add_page(Page {
             entries: following,
             resume: None,

@@ -30,7 +30,7 @@ use crate::data::versions::convert::stored_id;
 use crate::encryption::etags::EtagKeys;
 use crate::read_failed;
 
-/// The minimum number of rows to request. In a range with many tombstones, even a short page must read many rows.
+/// The minimum number of rows to request if deleted ones count towards the limit. Even a short page may need many.
 pub(crate) const SCAN_MIN_ROWS: usize = 128;
 
 /// A page of the objects in a bucket without versioning.
@@ -190,7 +190,8 @@ async fn scan_until_live<V: Listable>(
     limit: usize,
 ) -> Result<LivePage<V>, StoreError> {
     let max_rows = coordinator.limits.scan_max_rows;
-    let mut row_limit = limit.max(SCAN_MIN_ROWS).min(max_rows);
+    let min_rows = if V::UNCOUNTED_MAX_ROWS > 0 { 1 } else { SCAN_MIN_ROWS };
+    let mut row_limit = limit.max(min_rows).min(max_rows);
     let mut gate = Gate::Open;
     loop {
         let span = Span {
@@ -206,7 +207,7 @@ async fn scan_until_live<V: Listable>(
             Some(_) | None => return Ok(LivePage::first(listing.page, limit, gate)),
         }
         // The page can have fewer rows than were requested, because a slow disk shortens it.
-        if row_limit >= SCAN_MIN_ROWS && !listing.page.rows.is_empty() {
+        if max_rows >= SCAN_MIN_ROWS && !listing.page.rows.is_empty() {
             let rest = Span {
                 from: from.clone(),
                 ..span
@@ -224,7 +225,7 @@ async fn scan_until_live<V: Listable>(
                 None => {}
             }
         }
-        row_limit = (row_limit * 2).min(max_rows);
+        row_limit = (row_limit * 2).max(SCAN_MIN_ROWS).min(max_rows);
     }
 }
 

@@ -13,6 +13,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ObjectPage, Page, Scan};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
+use trellis_spec::peer::KeyRange;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{RowKey, Summary};
 use trellis_spec::stamp::Stamp;
@@ -37,12 +38,15 @@ impl Versions {
         etags: &EtagKeys,
     ) -> Result<ObjectPage, StoreError> {
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let mut range =
-            BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_MIN_ROWS));
+        let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), first_page_rows(limit));
         let mut can_skip = true;
         let page = loop {
             let page = self.coordinator.list_current(&range).await.map_err(read_failed)?;
             self.buckets.check_gate(bucket, page.gate).await?;
+            let objects = page.keys.iter().filter(|(_, summary)| summary.is_some());
+            if lengthen(&mut range) && page.bound.is_some() && objects.count() < limit {
+                continue;
+            }
             match &page.bound {
                 Some(bound) if page.keys.iter().all(|(_, summary)| summary.is_none()) => range.from = bound.clone(),
                 Some(_) | None => break page,
@@ -83,7 +87,7 @@ impl Versions {
         let (from, mut below) = self.start_of(bucket, scan).await?;
         let start = position(&from, below);
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
+        let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, first_page_rows(limit));
         let page = loop {
             let page = self.coordinator.list_versions(&range, below, on_corruption).await;
             let page = page.map_err(read_failed)?;
@@ -94,8 +98,11 @@ impl Versions {
                 below = None;
                 continue;
             }
-            let is_empty = page.keys.iter().all(|(_, history)| history.versions.is_empty());
-            let Some(end) = end_of(&page).filter(|_| is_empty) else {
+            let versions: usize = page.keys.iter().map(|(_, history)| history.versions.len()).sum();
+            if lengthen(&mut range) && versions < limit && end_of(&page).is_some() {
+                continue;
+            }
+            let Some(end) = end_of(&page).filter(|_| versions == 0) else {
                 break page;
             };
             range.from = end.key;
@@ -164,6 +171,19 @@ impl Versions {
         };
         Ok((key.clone().into_bytes(), below))
     }
+}
+
+/// The number of rows to request for the first `limit` entries. It allows for a few deleted keys.
+fn first_page_rows(limit: usize) -> usize {
+    limit.saturating_mul(4).min(SCAN_MIN_ROWS).max(limit)
+}
+
+/// Raises the limit of a short page for the further ones, and returns whether it was short.
+fn lengthen(range: &mut KeyRange) -> bool {
+    let min_rows = u32::try_from(SCAN_MIN_ROWS).expect("a page is small");
+    let was_short = range.limit < min_rows;
+    range.limit = range.limit.max(min_rows);
+    was_short
 }
 
 fn position(key: &RowKey, below: Option<Stamp>) -> Position {
