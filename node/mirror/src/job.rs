@@ -16,6 +16,7 @@ use crate::ledger::{Ledger, Subject};
 use crate::listing::{KeyVersions, Merge};
 use crate::loss::Loss;
 use crate::object::grantees::Grantees;
+use crate::object::tokens::AclContext;
 use crate::options::Options;
 use crate::plan::Policy;
 use crate::session::Session;
@@ -72,6 +73,7 @@ pub(crate) struct Job {
     /// Whether the source has the public access block of a new bucket, and the destination cannot get it.
     pub(crate) lacks_default_block: bool,
     pub(crate) permission_check: OnceCell<()>,
+    pub(crate) acl_context: OnceCell<AclContext>,
     /// Set once the suspended versioning of the destination has been enabled.
     pub(crate) resumption: OnceCell<()>,
     /// The number of failures, and of objects that were not copied because of a loss that was not accepted.
@@ -108,6 +110,7 @@ impl Job {
             lacks_restrictions: false,
             lacks_default_block: false,
             permission_check: OnceCell::new(),
+            acl_context: OnceCell::new(),
             resumption: OnceCell::new(),
             gaps: AtomicU64::new(0),
             finished_keys: AtomicU64::new(0),

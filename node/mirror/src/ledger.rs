@@ -28,7 +28,7 @@ const FIRST_LEVEL_PAGES: u64 = 16;
 /// The digest of an absent value. A subject without a slot has this one.
 const ABSENT: [u8; 8] = [0; 8];
 
-/// Something in the destination whose value a write replaces irrevocably.
+/// Something in the destination whose value the ledger records.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) enum Subject<'a> {
     /// An object in a bucket without versioning, or a null version, by its key.
@@ -41,6 +41,8 @@ pub(crate) enum Subject<'a> {
     Setting(&'a str),
     /// An attribute of a version, by its key, its version ID in the source, and the name of the attribute.
     Attribute(&'a str, &'a str, &'a str),
+    /// The [change tokens](crate::object::tokens) of a copy and its source, by its key and its version ID in the destination.
+    Match(&'a str, &'a str),
 }
 
 /// The digests of a subject's last copy, and of a copy that may have replaced it.
@@ -150,7 +152,7 @@ impl Job {
     /// [attempt](Job::record_attempt), which is recorded.
     pub(crate) fn may_replace(&self, subject: Subject<'_>, existing: Option<&impl Serialize>) -> bool {
         let is_copy = match &self.ledger {
-            Some(ledger) => self.or_note(ledger.contains(subject, digest_of(existing))),
+            Some(_) => self.is_recorded(subject, existing),
             // A restore sends the attributes with the object, so one that is absent has been removed.
             None if self.is_restore() && matches!(subject, Subject::Attribute(..)) => false,
             None => existing.is_none(),
@@ -159,6 +161,12 @@ impl Job {
             self.record_copy(subject, existing);
         }
         is_copy || self.options().overwrites()
+    }
+
+    /// Whether the ledger has this value.
+    pub(crate) fn is_recorded(&self, subject: Subject<'_>, value: Option<&impl Serialize>) -> bool {
+        let ledger = self.ledger.as_ref();
+        ledger.is_some_and(|ledger| self.or_note(ledger.contains(subject, digest_of(value))))
     }
 
     /// Whether the run may set a value that the destination lacks: no copy of it has been removed there.

@@ -74,6 +74,13 @@ impl KeyJob<'_> {
     async fn compare(&self, original: &Entry, copy: &Entry, is_current: bool, is_interim: bool) -> Result<Verdict> {
         let (job, options) = (self.job, self.job.options());
         let (source, destination) = (self.version(original), self.version(copy));
+        if job.is_known_match([source, destination]).await? {
+            if !job.destination.is_versioned() {
+                job.record_copy(Subject::Object(self.key), Some(&Signature::stored(copy)));
+            }
+            job.session.count(|counts| counts.unchanged += 1);
+            return Ok(Verdict::Copy);
+        }
         let heads = try_join(job.source.head(source), job.destination.head(destination)).await?;
         let (Some(attributes), Some(copy_attributes)) = heads else {
             self.lose(Loss::CustomerKeys, "not compared: no SSE-C key matches".to_owned());
@@ -129,9 +136,12 @@ impl KeyJob<'_> {
         if needs_rewrite {
             return Ok(Verdict::Rewrite);
         }
-        let (is_updated, _) = job.update(comparison).await?;
+        let (is_updated, differs) = job.update(comparison).await?;
         if is_updated {
             job.session.preview(&job.source.name, self.key, None);
+        } else if !differs && differences.is_empty() {
+            let has_acl = description.attributes.may_have_acl || copy_attributes.may_have_acl;
+            job.record_match([source, destination], has_acl).await?;
         }
         for (loss, detail) in differences {
             self.lose(loss, detail);

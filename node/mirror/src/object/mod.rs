@@ -10,6 +10,7 @@ pub(crate) mod identity;
 mod inert;
 pub(crate) mod locks;
 pub(crate) mod tags;
+pub(crate) mod tokens;
 
 use hyper::Method;
 use ring::digest;

@@ -40,7 +40,7 @@ pub(crate) const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
     "PublicAccessBlock",
     "PublicAccessBlockConfiguration"
 );
-const OWNERSHIP: Subresource = setting!("ownershipControls", "BucketOwnershipControls", "OwnershipControls");
+pub(crate) const OWNERSHIP: Subresource = setting!("ownershipControls", "BucketOwnershipControls", "OwnershipControls");
 pub(crate) const LIFECYCLE: Subresource =
     setting!("lifecycle", "BucketLifecycleConfiguration", "LifecycleConfiguration");
 pub(crate) const POLICY: Subresource = setting!("policy", "BucketPolicy");

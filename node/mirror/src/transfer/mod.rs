@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use hyper::Method;
 use trellis_s3api::checksum::{Algorithm, ChecksumKind};
 use trellis_s3api::object::PUT_MAX_BYTES;
-use trellis_s3api::object::import::LAST_MODIFIED;
+use trellis_s3api::object::import::{INSPECT, LAST_MODIFIED, NEW_CHANGE_TOKEN};
 
 use crate::bucket::Version;
 use crate::client::{Download, Reply, bare_etag};
@@ -47,6 +47,8 @@ struct Written {
     encryption: Encryption,
     /// The modification time that Trellis confirmed.
     modified_ms: Option<u64>,
+    /// The [change token](Entry::token) that Trellis reported.
+    token: Option<Box<str>>,
 }
 
 impl Written {
@@ -56,6 +58,7 @@ impl Written {
             etag: bare_etag(etag.unwrap_or_default()).into(),
             encryption: Encryption::parse(&reply.headers),
             modified_ms: reply.header(LAST_MODIFIED).and_then(|text| text.parse().ok()),
+            token: reply.header(NEW_CHANGE_TOKEN).map(Box::from),
         }
     }
 }
@@ -237,6 +240,7 @@ impl Transfer<'_> {
             job.destination.call("PutObject", Method::PUT).key(self.version.key),
         );
         call = call.headers(request.condition.clone());
+        call = call.headers(job.destination.lists_tokens.then_some((INSPECT, "true")));
         call = call.headers(md5.map(|md5| ("content-md5", base64_simd::STANDARD.encode_to_string(md5))));
         call = call.headers(checksum.map(|checksum| (checksum.value.algorithm().header(), checksum.value.to_base64())));
         // A store may ignore a checksum. Object Lock requires some digest.
@@ -266,7 +270,7 @@ impl Transfer<'_> {
             etag: Some(written.etag),
             size: self.version.entry.size,
             modified_ms: 0,
-            token: None,
+            token: written.token,
         };
         if is_unusual(key) && job.destination.newest_version(key).await?.is_none() {
             return Ok(job.skip(Loss::Keys, key, "the destination stored the object under another key"));
@@ -292,13 +296,15 @@ impl Transfer<'_> {
             && !has_lock
             && !self.original.needs_further_writes();
         let shape = shape.filter(|shape| is_routine && request.shape().as_ref() == Some(shape));
-        if shape
+        let destination = Version { key, entry: &entry };
+        let mut has_acl = self.original.attributes.may_have_acl;
+        let is_faithful = if shape
             .as_ref()
             .is_some_and(|shape| job.confirmed_shapes.lock().contains(shape))
         {
             job.record_initial_attributes(self.version, self.original, Stage::Confirmation);
+            true
         } else {
-            let destination = Version { key, entry: &entry };
             let copy = job.destination.head(destination).await?.ok_or(Error::Changed)?;
             if !job.destination.is_versioned()
                 && written.modified_ms.is_none()
@@ -326,6 +332,11 @@ impl Transfer<'_> {
             if is_faithful && shapes.len() < SHAPES_MAX {
                 shapes.extend(shape);
             }
+            has_acl |= copy.may_have_acl;
+            is_faithful
+        };
+        if is_faithful && request.checks_source {
+            job.record_match([self.version, destination], has_acl).await?;
         }
         if !has_time {
             job.lose_time(key);

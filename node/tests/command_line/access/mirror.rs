@@ -103,6 +103,48 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
 }
 
 #[test]
+fn rerun_compares_only_the_versions_that_have_changed() {
+    for is_versioned in [false, true] {
+        let node = Node::start();
+        node.run("bucket create copy --owner owner");
+        if is_versioned {
+            node.run("bucket versioning photos enable");
+        }
+        for key in ["same", "tagged", "tagged-in-copy"] {
+            node.as_owner(&format!("PUT /photos/{key}"), &[], "text");
+        }
+        let run = |options: &str| -> Value {
+            let arguments = format!("owner/photos owner/copy --json --accept-loss modification-times{options}");
+            serde_json::from_slice(&mirror(&node, &arguments).stdout).unwrap()
+        };
+        assert_eq!(run("")["counts"]["versions"], 3);
+
+        // From now on, any request for this object makes the run fail.
+        let policy = r#"{"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "s3:Get*", "Resource": "arn:aws:s3:::photos/same"}]}"#;
+        node.as_owner("PUT /photos?policy", &[], policy);
+        let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+        node.as_owner("PUT /photos/tagged?tagging", &[], tags);
+        let report = run("");
+        assert!(
+            report["complete"] == true && report["counts"]["updated"] == 1,
+            "{report:#}"
+        );
+        let copied_tags = node.as_owner("GET /copy/tagged?tagging", &[], "");
+        assert_eq!(elements(&copied_tags, "Value"), ["b"]);
+
+        node.as_owner("PUT /copy/tagged-in-copy?tagging", &[], tags);
+        for _ in 0..2 {
+            let report = run("");
+            assert!(
+                report["failure_count"] == 0 && report["counts"]["unchanged"] == 3,
+                "{report:#}"
+            );
+        }
+        assert_eq!(run(" --verify")["failure_count"], 1);
+    }
+}
+
+#[test]
 fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code() {
     let node = Node::start();
     node.run("bucket versioning photos enable");
