@@ -106,7 +106,7 @@ pub use peers::logs::PeerLogs;
 pub use peers::trust::{IncarnationState, PeerTrust};
 pub use permit::{Permit, Removal};
 pub use replica::cells::object_counts::ObjectCounts;
-pub use replica::cells::summary::{Listable, Span, checksum_of};
+pub use replica::cells::summary::{Listable, Span, checksum_of, summarize};
 pub use replica::items::message::empty_summary_reply;
 pub use replica::relay::StoreFrom;
 pub use replica::rows::search::hit;

@@ -19,6 +19,9 @@ pub const INSPECT: &str = "x-trellis-inspect";
 /// ListObjectVersions with [`INSPECT`].
 pub const CHANGE_TOKEN: &str = "ChangeToken";
 
+/// In a response to PutObject with [`INSPECT`]: the token that listings show until the new version changes.
+pub const NEW_CHANGE_TOKEN: &str = "x-trellis-change-token";
+
 /// In a response to HeadBucket with [`INSPECT`]: the length of a day in lifecycle rules, if it is shortened.
 pub const LIFECYCLE_DAY_MS: &str = "x-trellis-lifecycle-day-ms";
 

@@ -104,7 +104,8 @@ pub struct ObjectInfo {
     pub metadata: Metadata,
     /// The checksum. An object has at most one; a single-part upload that specified no algorithm has CRC64NVME.
     pub checksum: Option<ObjectChecksum>,
-    /// The parts of a multipart object, in ascending order; empty for a single-part object.
+    /// The parts of a multipart object, in ascending order; empty for a single-part object. A read may omit them unless it
+    /// [requests](crate::store::HeadObject::needs_parts) them, but the [ETag](Etag::parts) always has their number.
     pub parts: Vec<ObjectPart>,
 }
 
@@ -186,6 +187,12 @@ impl Etag {
     /// The ETag without quotes.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The number of parts of a multipart object; 0 for a single-part object.
+    pub fn parts(&self) -> usize {
+        let suffix = self.0.rsplit_once('-');
+        suffix.and_then(|(_, parts)| parts.parse().ok()).unwrap_or(0)
     }
 
     /// The digest of a single-part ETag; `None` for any other ETag.

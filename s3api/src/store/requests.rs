@@ -46,6 +46,8 @@ pub struct GetObject<'a> {
     pub guarantee: Option<Guarantee>,
     /// Whether the object is going to be copied. A store can read whatever else the copy needs at the same time.
     pub is_copy_source: bool,
+    /// As in [`HeadObject::needs_parts`].
+    pub needs_parts: bool,
 }
 
 impl<'a> GetObject<'a> {
@@ -55,6 +57,7 @@ impl<'a> GetObject<'a> {
             object,
             guarantee: None,
             is_copy_source: false,
+            needs_parts: false,
         }
     }
 
@@ -81,6 +84,8 @@ pub struct HeadObject<'a> {
     pub needs_checksums: bool,
     /// The customer key (SSE-C) that decrypts those checksums. A wrong or missing key is not an error.
     pub customer_key: Option<&'a CustomerKey>,
+    /// Whether the result must include the [list of parts](ObjectInfo::parts), which can have 10,000 entries.
+    pub needs_parts: bool,
 }
 
 impl<'a> HeadObject<'a> {
@@ -91,6 +96,7 @@ impl<'a> HeadObject<'a> {
             guarantee: None,
             needs_checksums: false,
             customer_key: None,
+            needs_parts: false,
         }
     }
 
@@ -123,6 +129,20 @@ pub struct Written {
     pub info: ObjectInfo,
     /// The session token with which the client's later reads are sure to see the write.
     pub token: SessionToken,
+    /// The [change token](super::versions::ListedVersion::token) of the new version, if a PUT has
+    /// [requested](PutObject::needs_change_token) it and the store knows it.
+    pub change_token: Option<u128>,
+}
+
+impl Written {
+    /// A result without a change token.
+    pub fn new(info: ObjectInfo, token: SessionToken) -> Self {
+        Written {
+            info,
+            token,
+            change_token: None,
+        }
+    }
 }
 
 /// A request to write a single-part object.
@@ -134,6 +154,8 @@ pub struct PutObject {
     pub condition: WriteCondition,
     /// Whether this is a browser form upload, which has its own event type.
     pub is_form: bool,
+    /// Whether the result should have a [change token](Written::change_token).
+    pub needs_change_token: bool,
 }
 
 /// A request to copy an object.

@@ -13,6 +13,7 @@ use crate::http::{clock, headers};
 use crate::object::{ObjectInfo, ObjectPart, STANDARD};
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
+use crate::store::HeadObject;
 
 const ATTRIBUTES: &str = "x-amz-object-attributes";
 const MAX_PARTS: &str = "x-amz-max-parts";
@@ -38,7 +39,11 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
     };
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
-    let result = encryption::head(server, request, authorizer.address(&key), None).await;
+    let head = HeadObject {
+        needs_parts: requested.contains(&Attribute::Parts),
+        ..HeadObject::new(authorizer.address(&key))
+    };
+    let result = encryption::head(server, request, head, None).await;
     let info = result.map_err(|error| authorizer.object_error(error, &key))?;
     encryption::verify_customer_key(server, request, &info).await?;
     let modified = clock::http(info.modified);
@@ -107,7 +112,7 @@ fn document(info: &ObjectInfo, requested: &[Attribute], page: Page) -> String {
     }
     if let Some(checksum) = info.checksum.filter(|_| is_requested(Attribute::Checksum)) {
         writer.group("Checksum", |writer| {
-            let text = checksum.to_text(info.parts.len());
+            let text = checksum.to_text(info.etag.parts());
             writer
                 .text("ChecksumType", checksum.kind.name())
                 .text(checksum.value.algorithm().element(), without_parts(&text));

@@ -96,7 +96,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
         ))
     };
     let write = server.store.copy_object(&origin, source, &bucket, &key, copy);
-    let Written { info, token } = with_early_response(write, prediction).await?;
+    let Written { info, token, .. } = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyObjectResult");
     writer
         .optional("ChecksumType", info.checksum.map(|checksum| checksum.kind.name()))

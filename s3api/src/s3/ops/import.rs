@@ -9,7 +9,7 @@ use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::object::import::{
-    HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, LIFECYCLE_DAY_MS, NONE,
+    HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, LIFECYCLE_DAY_MS, NEW_CHANGE_TOKEN, NONE,
 };
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey};
@@ -55,6 +55,16 @@ async fn may_set_times(server: &ServerState, request: &S3Request) -> Result<bool
 /// Confirms the modification time of a new object.
 pub(super) fn with_time(response: S3Response, info: &ObjectInfo) -> S3Response {
     response.header(HeaderName::from_static(LAST_MODIFIED), info.modified.ms().to_string())
+}
+
+/// Reports the change token of a new object.
+pub(super) fn with_change_token(response: S3Response, token: Option<u128>) -> S3Response {
+    let name = const { HeaderName::from_static(NEW_CHANGE_TOKEN) };
+    response.opt_header(name, token.map(format_change_token))
+}
+
+pub(super) fn format_change_token(token: u128) -> String {
+    format!("{token:032x}")
 }
 
 /// Whether a signed request has the header [`INSPECT`].

@@ -24,6 +24,7 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
         metadata: metadata::parse(&request.headers)?,
         condition: headers::write_condition(&request.headers)?,
         is_form: request.context.operation.is_form(),
+        needs_change_token: import::is_inspecting(&request),
     };
     acl::record_owner(&request, &bucket, &mut put.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut put.metadata).await?;
@@ -31,9 +32,13 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata, None).await?;
     let body = request.body.into_sized_body(&request.headers).await?;
     let body = body.with_content_address(hash).encrypted(encryption.as_ref());
-    let Written { info, token } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
+    let Written {
+        info,
+        token,
+        change_token,
+    } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
-    let response = with_token(response, token);
+    let response = import::with_change_token(with_token(response, token), change_token);
     let response = match is_imported {
         true => import::with_time(response, &info),
         false => response,

@@ -29,8 +29,8 @@ use crate::s3::ops::compatibility;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::Settings;
-use crate::store::GetObject;
 use crate::store::multipart::PART_NUMBER_MAX;
+use crate::store::{GetObject, HeadObject};
 
 /// The query parameters that override response headers.
 const OVERRIDES: [(&str, &str); 6] = [
@@ -55,7 +55,10 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
     let result = async {
         let lookup = pin!(async {
             let mode = read_with_mode.as_ref();
-            let get = GetObject::new(authorizer.address(&key)).with_guarantee(ReadWithMode::guarantee_of(mode));
+            let get = GetObject {
+                needs_parts: selects_part(request),
+                ..GetObject::new(authorizer.address(&key)).with_guarantee(ReadWithMode::guarantee_of(mode))
+            };
             ReadWithMode::record(mode, server.store.get_object(get).await)
         });
         let mut reader = authorizer.read(&key, lookup, |reader| reader.info()).await?;
@@ -89,12 +92,11 @@ pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3
     encryption::check_read(request)?;
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
     let result = async {
-        let lookup = pin!(encryption::head(
-            server,
-            request,
-            authorizer.address(&key),
-            read_with_mode.as_ref()
-        ));
+        let head = HeadObject {
+            needs_parts: selects_part(request),
+            ..HeadObject::new(authorizer.address(&key))
+        };
+        let lookup = pin!(encryption::head(server, request, head, read_with_mode.as_ref()));
         let info = authorizer.read(&key, lookup, |info| info).await?;
         encryption::verify_customer_key(server, request, &info).await?;
         let (response, extent) = response_headers(server, request, &info)?;
@@ -110,6 +112,10 @@ pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3
         Ok(S3Response { content, ..response })
     };
     finish(result.await, request, &authorizer, read_with_mode.as_ref())
+}
+
+fn selects_part(request: &S3Request) -> bool {
+    request.query.get("partNumber").is_some()
 }
 
 /// Adds the headers that report the [read mode](crate::reads), and the default `Cache-Control`.

@@ -30,7 +30,7 @@ pub(super) fn with_new_version(response: S3Response, info: &ObjectInfo) -> S3Res
 /// Adds the checksum headers of an object.
 pub(super) fn with_checksum(response: S3Response, info: &ObjectInfo) -> S3Response {
     let Some(checksum) = info.checksum else { return response };
-    let text = checksum.to_text(info.parts.len());
+    let text = checksum.to_text(info.etag.parts());
     checksum_headers(response, checksum.value.algorithm(), &text, checksum.kind)
 }
 
@@ -49,7 +49,10 @@ pub(super) fn checksum_headers(
 /// Writes the checksum of an object, if it has one.
 pub(super) fn write_object_checksum(writer: &mut Writer, info: &ObjectInfo) {
     if let Some(checksum) = info.checksum {
-        writer.text(checksum.value.algorithm().element(), checksum.to_text(info.parts.len()));
+        writer.text(
+            checksum.value.algorithm().element(),
+            checksum.to_text(info.etag.parts()),
+        );
     }
 }
 

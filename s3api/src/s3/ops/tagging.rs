@@ -121,7 +121,7 @@ async fn handle_object(
         .store
         .change_internal_metadata(&origin, authorizer.address(&key), change)
         .await;
-    let Written { info, token } = result.map_err(object_error)?;
+    let Written { info, token, .. } = result.map_err(object_error)?;
     Ok(with_version(with_token(S3Response::empty(status), token), &info))
 }
 

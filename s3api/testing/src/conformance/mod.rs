@@ -152,7 +152,10 @@ impl Fixture<'_> {
 
     async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
         let key = key(name);
-        let head = HeadObject::current(&self.bucket, &key);
+        let head = HeadObject {
+            needs_parts: true,
+            ..HeadObject::current(&self.bucket, &key)
+        };
         self.store.head_object(head).await.result
     }
 

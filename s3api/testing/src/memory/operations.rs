@@ -39,8 +39,7 @@ const EXAMINED_MAX_OBJECTS: usize = 1000;
 
 /// The result of a write. Every read of this store is linearizable, so its tokens have no position.
 fn written(info: ObjectInfo) -> Written {
-    let token = SessionToken::Quorum;
-    Written { info, token }
+    Written::new(info, SessionToken::Quorum)
 }
 
 #[async_trait]

@@ -208,7 +208,7 @@ impl Session {
         let mut put = PutObject {
             metadata: Metadata::default(),
             condition,
-            is_form: false,
+            ..PutObject::default()
         };
         self.send(node, |store| async move {
             let body_key = encryption.seal(&store, &mut put.metadata).await?;

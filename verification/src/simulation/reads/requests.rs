@@ -89,7 +89,7 @@ impl Requester {
         let mut put = PutObject {
             metadata: search::metadata(&self.workload, &value),
             condition: write_condition(&condition),
-            is_form: false,
+            ..PutObject::default()
         };
         let response = self.write(node, path, |request| async move {
             let body_key = encryption.seal(&request.store, &mut put.metadata).await?;

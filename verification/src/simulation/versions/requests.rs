@@ -150,7 +150,7 @@ impl Requester {
         let mut put = PutObject {
             metadata: Metadata::default(),
             condition: write_condition(&condition),
-            is_form: false,
+            ..PutObject::default()
         };
         attributes.lock.write_to(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));

@@ -145,7 +145,7 @@ pub(in crate::replica) fn read_object<'a, H: Deserialize<'a>>(
 }
 
 /// The fields of an object that listings return.
-pub(crate) fn summarize(object: &Object) -> Summary {
+pub fn summarize(object: &Object) -> Summary {
     let mut headers = Headers::default();
     for (name, value) in &object.headers {
         headers.add_header(name, value);

@@ -29,7 +29,7 @@ use trellis_s3api::store::{
 use crate::ClusterStore;
 use crate::common::cause::ChangeCause;
 use crate::data::object::locate::ObjectRef;
-use crate::data::object::{OpenObject, Writer};
+use crate::data::object::{OpenObject, PartList, Writer};
 use crate::data::uploads::assembly::Request;
 use crate::data::versions::convert::marker_before;
 
@@ -141,10 +141,15 @@ impl ObjectStore for ClusterStore {
             Ok(object) => object,
             Err(error) => return Observed::linearizable(Err(error)),
         };
+        let parts = PartList::of(get.needs_parts);
         let observed = match (object.id, get.guarantee) {
-            (None, Some(guarantee)) => self.objects.open_with(object.bucket, object.key, guarantee).await,
+            (None, Some(guarantee)) => {
+                self.objects
+                    .open_with(object.bucket, object.key, guarantee, parts)
+                    .await
+            }
             (None, None) if get.is_copy_source => Observed::linearizable(self.objects.open_source(object).await),
-            (None, None) | (Some(_), _) => Observed::linearizable(self.objects.open(object).await),
+            (None, None) | (Some(_), _) => Observed::linearizable(self.objects.open(object, parts).await),
         };
         observed.map(OpenObject::into_reader)
     }
@@ -154,10 +159,16 @@ impl ObjectStore for ClusterStore {
             Ok(object) => object,
             Err(error) => return Observed::linearizable(Err(error)),
         };
+        let parts = PartList::of(head.needs_parts);
         let result = match (object.id, head.guarantee) {
-            (None, Some(guarantee)) => return self.objects.head_with(object, head.customer_key, guarantee).await,
-            (None, None) if !head.needs_checksums => self.objects.head(object).await,
-            (None, None) | (Some(_), _) => self.objects.head_with_key(object, head.customer_key).await,
+            (None, Some(guarantee)) => {
+                return self
+                    .objects
+                    .head_with(object, head.customer_key, guarantee, parts)
+                    .await;
+            }
+            (None, None) if !head.needs_checksums && !head.needs_parts => self.objects.head(object).await,
+            (None, None) | (Some(_), _) => self.objects.head_with_key(object, head.customer_key, parts).await,
         };
         Observed::linearizable(result)
     }

@@ -1,4 +1,4 @@
-//! Change tokens, with which a backup finds changed attributes from a listing alone.
+//! Change tokens, with which a backup or a mirror finds changed attributes from a listing alone.
 //!
 //! A token is a digest of a version's [`Revision`], and of the writes of its key's annotations, which are separate rows.
 
@@ -9,7 +9,7 @@ use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::store::scan::Page;
+use trellis_s3api::store::scan::{ListedObject, Page};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::OpId;
@@ -38,6 +38,17 @@ pub(super) fn without_revisions<T, P>(Page { entries, resume }: Page<(T, Revisio
     Page { entries, resume }
 }
 
+/// The token of a version. `annotations` are the operations that wrote those of its key.
+pub(crate) fn change_token(
+    revision: Revision,
+    object: Option<&ListedObject>,
+    annotations: Option<&Vec<OpId>>,
+) -> Option<u128> {
+    let state = postcard::to_vec(&(revision, object, annotations)).ok()?;
+    let digest = Checksum::of(Algorithm::Sha256, &state).to_bytes();
+    digest.first_chunk().copied().map(u128::from_be_bytes)
+}
+
 impl Objects {
     /// Versions and delete markers with their change tokens.
     #[boxed]
@@ -50,13 +61,8 @@ impl Objects {
         let annotations = self.annotation_writes(BucketIndex::of(bucket)).await;
         let track = |(listed, revision): (ListedVersion, Revision)| {
             let token = annotations.as_ref().and_then(|annotations| {
-                let state = (
-                    revision,
-                    &listed.object,
-                    annotations.get(listed.key.as_str().as_bytes()),
-                );
-                let digest = Checksum::of(Algorithm::Sha256, &postcard::to_vec(&state).ok()?).to_bytes();
-                digest.first_chunk().copied().map(u128::from_be_bytes)
+                let writes = annotations.get(listed.key.as_str().as_bytes());
+                change_token(revision, listed.object.as_ref(), writes)
             });
             ListedVersion { token, ..listed }
         };

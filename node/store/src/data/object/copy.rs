@@ -20,7 +20,7 @@ use trellis_spec::version::RowId;
 use super::annotations::CopiedAnnotations;
 use super::envelope::EnvelopeParams;
 use super::locate::ObjectRef;
-use super::{Destination, Objects, OpenObject, Writer, attributes};
+use super::{Destination, Objects, OpenObject, PartList, Writer, attributes};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::deadline_for;
@@ -42,7 +42,7 @@ impl Objects {
     /// Opens the source of a copy, and meanwhile lists the annotations of the version that is probably current.
     #[boxed]
     pub(crate) async fn open_source<'a>(&'a self, current: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
-        let (source, unannotated) = join(self.open(current), self.guess_unannotated(current)).await;
+        let (source, unannotated) = join(self.open(current, PartList::Unneeded), self.guess_unannotated(current)).await;
         let mut source = source?;
         source.may_have_annotations = unannotated != Some(source.row.version);
         Ok(source)
@@ -91,7 +91,7 @@ impl Objects {
             && self.copy_annotations(&annotations, bucket, key, &mut owner).await?;
         let is_verified = source.envelope.is_none() || source.stream.is_some();
         // The copy of a multipart object has no parts, and therefore another ETag.
-        let is_identical = keeps_checksum && is_verified && source.key == copy.key && source.info.parts.is_empty();
+        let is_identical = keeps_checksum && is_verified && source.key == copy.key && source.info.etag.parts() == 0;
         let reused_body = match source.row.body.clone() {
             _ if !is_identical => None,
             body @ Body::Inline(_) => Some(body),
@@ -129,7 +129,7 @@ impl Objects {
                 let put = PutObject {
                     metadata: copy.metadata,
                     condition: copy.condition,
-                    is_form: false,
+                    ..PutObject::default()
                 };
                 let shared_range = source
                     .plaintext_range(0..source.row.size)

@@ -60,8 +60,8 @@ impl Objects {
                 .await
             {
                 Ok(Some((object, token))) => {
-                    let info = self.describe(FoundVersion::unversioned(object)).await?;
-                    return Ok(Written { info, token });
+                    let info = self.describe(FoundVersion::unversioned(object));
+                    return Ok(Written::new(info, token));
                 }
                 Ok(None) => {}
                 Err(StoreError::NoSuchKey) => return Err(object_ref.missing()),
@@ -69,10 +69,7 @@ impl Objects {
             }
         }
         let amended = self.amend_headers(origin, object_ref, change).await?;
-        Ok(Written {
-            info: self.describe(amended).await?,
-            token: SessionToken::Quorum,
-        })
+        Ok(Written::new(self.describe(amended), SessionToken::Quorum))
     }
 
     /// Changes a version in a versioned bucket. If a competing write makes the outcome unknown, the version is read

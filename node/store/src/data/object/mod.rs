@@ -26,7 +26,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream;
 use trellis_cluster::{Coordinator, KeyLocks};
 use trellis_env::boxed;
-use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId};
+use trellis_s3api::encryption::{BodyKey, CustomerKey, StreamId, is_authenticated};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectInfo;
 use trellis_s3api::store::{ByteStream, ObjectReader, Origin, Reader};
@@ -111,6 +111,32 @@ impl ObjectReader for OpenObject {
     }
 }
 
+/// Whether the caller of a read needs the list of an object's parts. Loading it decodes every page of the manifest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum PartList {
+    Needed,
+    Unneeded,
+}
+
+impl PartList {
+    pub(crate) fn of(is_needed: bool) -> Self {
+        if is_needed {
+            PartList::Needed
+        } else {
+            PartList::Unneeded
+        }
+    }
+
+    /// The parts of an object that is going to be read or verified. An envelope authenticates the entire list, so it is
+    /// loaded for every object that has one.
+    async fn load(self, coordinator: &Coordinator, object: &Object) -> Result<Vec<PartRef>, StoreError> {
+        match self == PartList::Needed || is_authenticated(&object.headers) {
+            true => parts_of(coordinator, PageReads::Nearest, object).await,
+            false => Ok(Vec::new()),
+        }
+    }
+}
+
 /// The caller that creates an object, and the operation that it uses.
 #[derive(Clone, Copy)]
 pub struct Writer<'a> {
@@ -149,34 +175,34 @@ impl Objects {
 
     /// Opens a version.
     #[boxed]
-    pub async fn open<'a>(&'a self, object_ref: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
+    pub async fn open<'a>(&'a self, object_ref: ObjectRef<'a>, parts: PartList) -> Result<OpenObject, StoreError> {
         self.coordinator.record_client_operation();
         let found_version = self.locate(object_ref, Fetch::Full).await?;
-        self.open_located(object_ref, found_version).await
+        self.open_located(object_ref, found_version, parts).await
     }
 
     async fn open_located(
         &self,
         object_ref: ObjectRef<'_>,
         found_version: FoundVersion,
+        parts: PartList,
     ) -> Result<OpenObject, StoreError> {
         let (annotations, FoundVersion { object, version, .. }) =
             (AnnotationRows::of(object_ref, &found_version), found_version);
-        let parts = parts_of(&self.coordinator, PageReads::Nearest, &object).await?;
+        let parts = parts.load(&self.coordinator, &object).await?;
         let mut reader = self.open_row(&object_ref.envelope_row(), object, parts, annotations);
         reader.info = with_version(reader.info, version);
         Ok(reader.stored_at(|| object_ref.row(version)))
     }
 
-    /// The metadata of a version.
+    /// The metadata of a version, without its parts.
     #[boxed]
     pub async fn head<'a>(&'a self, object_ref: ObjectRef<'a>) -> Result<ObjectInfo, StoreError> {
-        self.describe(self.locate(object_ref, Fetch::Metadata).await?).await
+        Ok(self.describe(self.locate(object_ref, Fetch::Metadata).await?))
     }
 
-    async fn describe(&self, FoundVersion { object, version, .. }: FoundVersion) -> Result<ObjectInfo, StoreError> {
-        let parts = parts_of(&self.coordinator, PageReads::Nearest, &object).await?;
-        Ok(with_version(self.envelopes.describe(&object, &parts), version))
+    fn describe(&self, FoundVersion { object, version, .. }: FoundVersion) -> ObjectInfo {
+        with_version(self.envelopes.describe(&object, &[]), version)
     }
 
     /// Like [`Self::head`], but also decrypts the encrypted checksums if the object's key is available.
@@ -185,9 +211,10 @@ impl Objects {
         &'a self,
         object_ref: ObjectRef<'a>,
         customer: Option<&CustomerKey>,
+        parts: PartList,
     ) -> Result<ObjectInfo, StoreError> {
         let found_version = self.locate(object_ref, Fetch::Metadata).await?;
-        self.describe_with_key(object_ref, found_version, customer).await
+        self.describe_with_key(object_ref, found_version, customer, parts).await
     }
 
     async fn describe_with_key(
@@ -195,11 +222,10 @@ impl Objects {
         object_ref: ObjectRef<'_>,
         FoundVersion { object, version, .. }: FoundVersion,
         customer: Option<&CustomerKey>,
+        parts: PartList,
     ) -> Result<ObjectInfo, StoreError> {
-        let (row, parts) = (
-            object_ref.envelope_row(),
-            parts_of(&self.coordinator, PageReads::Nearest, &object).await?,
-        );
+        let row = object_ref.envelope_row();
+        let parts = parts.load(&self.coordinator, &object).await?;
         let info = self.envelopes.describe_with_key(&row, &object, parts, customer).await?;
         Ok(with_version(info, version))
     }

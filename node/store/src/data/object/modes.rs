@@ -21,7 +21,7 @@ use trellis_spec::row::{Address, Body};
 use trellis_spec::version::RowId;
 
 use super::locate::{FoundVersion, ObjectRef};
-use super::{Objects, OpenObject, live_object};
+use super::{Objects, OpenObject, PartList, live_object};
 use crate::common::index::BucketIndex;
 use crate::common::session::{client_token, row_token};
 
@@ -106,11 +106,12 @@ impl Objects {
         bucket: &'a BucketInfo,
         key: &'a ObjectKey,
         guarantee: Guarantee,
+        parts: PartList,
     ) -> Observed<OpenObject> {
         self.coordinator.record_client_operation();
         let object_ref = ObjectRef::current(bucket, key);
         let observed = self.observe(object_ref, Fetch::Full, guarantee).await;
-        let open = async { self.open_located(object_ref, observed.result?).await };
+        let open = async { self.open_located(object_ref, observed.result?, parts).await };
         Observed {
             result: open.await,
             token: observed.token,
@@ -125,9 +126,13 @@ impl Objects {
         object_ref: ObjectRef<'a>,
         customer: Option<&'a CustomerKey>,
         guarantee: Guarantee,
+        parts: PartList,
     ) -> Observed<ObjectInfo> {
         let observed = self.observe(object_ref, Fetch::Metadata, guarantee).await;
-        let info = async { self.describe_with_key(object_ref, observed.result?, customer).await };
+        let info = async {
+            self.describe_with_key(object_ref, observed.result?, customer, parts)
+                .await
+        };
         Observed {
             result: info.await,
             token: observed.token,

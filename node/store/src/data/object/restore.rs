@@ -73,9 +73,8 @@ impl Objects {
 
         let cause = ChangeCause::Copy;
         let destination = Destination {
-            owner,
-            has_annotations,
             shares_body_of,
+            ..Destination::new(owner, has_annotations)
         };
         let write = self.write_object(
             Writer { origin, cause },

@@ -1,7 +1,7 @@
 //! Writes an object: first its body, and then its row.
 
 use futures_util::future::try_join;
-use trellis_cluster::{AttemptLogs, LogUse, Target, object_row};
+use trellis_cluster::{AttemptLogs, LogUse, Target, object_row, summarize};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::BucketInfo;
@@ -28,6 +28,8 @@ use crate::data::body::overlap::store_internal;
 use crate::data::body::share::StoredRange;
 use crate::data::body::timeout::UploadTimeout;
 use crate::data::commit::{Commit, CommitMode, CommitResult, VersionMode};
+use crate::data::listing::scan::listed_object;
+use crate::data::listing::tokens::{Revision, change_token};
 use crate::data::versions::reservation::take_reserved_stamp;
 use crate::data::versions::target;
 use crate::write_failed;
@@ -42,6 +44,8 @@ pub(super) struct Destination {
     pub(super) has_annotations: bool,
     /// The version whose body the object shares.
     pub(super) shares_body_of: Option<version::VersionId>,
+    /// Whether the result of the write should have a change token.
+    pub(super) needs_change_token: bool,
 }
 
 impl Destination {
@@ -50,6 +54,7 @@ impl Destination {
             owner,
             has_annotations,
             shares_body_of: None,
+            needs_change_token: false,
         }
     }
 
@@ -122,8 +127,11 @@ impl Objects {
         if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
             owner.until_us = deadline_for(&self.coordinator, &owner.row, size).await?;
         }
-        self.put(writer, bucket, key, put, (body, None), Destination::new(owner, false))
-            .await
+        let destination = Destination {
+            needs_change_token: put.needs_change_token,
+            ..Destination::new(owner, false)
+        };
+        self.put(writer, bucket, key, put, (body, None), destination).await
     }
 
     /// Stores the body, and then writes the row. The old object stays visible until then.
@@ -282,6 +290,18 @@ impl Objects {
         };
         let (info, owner) = (self.envelopes.describe(&object, &[]), &destination.owner);
         let is_referenced = destination.is_referenced(&object);
+        // If the key has annotations, or the row is that of an earlier attempt, listings show another token. The caller
+        // then takes the version for changed, which is safe.
+        let summary = destination.needs_change_token.then(|| summarize(&object));
+        let written = |info, token, revision: Option<Revision>| {
+            let listed = summary.and_then(|summary| listed_object(key.to_string(), summary, &self.envelopes.etags));
+            let state = listed.zip(revision);
+            Written {
+                info,
+                token,
+                change_token: state.and_then(|(listed, revision)| change_token(revision, Some(&listed), None)),
+            }
+        };
 
         if owner.row == BucketIndex::of(bucket).object(key).address {
             // A row without blocks needs no deadline, so it can be retried above any ballot from a clock that is ahead.
@@ -298,15 +318,11 @@ impl Objects {
                 mode: CommitMode::Request { condition, until_us },
             };
             match self.committer.commit(commit).await?.finish()? {
-                CommitResult::Done { row: None, token, .. } => return Ok(Written { info, token }),
-                // The accepted row may be from an earlier attempt of the same operation, with the same content.
-                CommitResult::Done {
-                    row: Some(accepted),
-                    token,
-                    ..
-                } => {
-                    let info = live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[]));
-                    return Ok(Written { info, token });
+                CommitResult::Done { row, token, .. } => {
+                    // The accepted row may be from an earlier attempt of the same operation, with the same content.
+                    let accepted = row.and_then(live_object);
+                    let info = accepted.map_or(info, |object| self.envelopes.describe(&object, &[]));
+                    return Ok(written(info, token, Some(Revision::Unversioned(op))));
                 }
                 CommitResult::Rejected(current) => return Err(condition_error(current)),
                 // The blocks or annotations name the unversioned row as their owner, so a version would lose them.
@@ -336,7 +352,8 @@ impl Objects {
         match self.committer.commit(commit).await?.finish()? {
             CommitResult::Done { version, token, .. } => {
                 let info = with_version(info, version.map(|id| (id, Lock::default())));
-                Ok(Written { info, token })
+                let stamp = version.and_then(version::VersionId::stamp);
+                Ok(written(info, token, stamp.map(|stamp| Revision::Versioned(stamp, 0))))
             }
             CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
             CommitResult::Rejected(current) => Err(condition_error(current)),

@@ -21,8 +21,8 @@ use crate::data::object::attributes;
 use crate::data::object::envelope::EnvelopeParams;
 use crate::write_failed;
 
-/// The number of parts that one manifest page lists.
-const PARTS_IN_PAGE: usize = 500;
+/// The number of parts that one manifest page lists. Every read of a range decodes one page.
+const PARTS_IN_PAGE: usize = 100;
 
 /// A request to complete an upload.
 #[derive(Clone, Copy)]

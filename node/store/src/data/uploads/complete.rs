@@ -169,7 +169,7 @@ impl Uploads {
             .describe_with_key(&row, &object, parts, request.customer)
             .await?;
         let info = with_version(info, version.map(|id| (id, Lock::default())));
-        Ok(Written { info, token })
+        Ok(Written::new(info, token))
     }
 
     /// Moves the upload from open to completing, and stores the manifest.

@@ -4,6 +4,7 @@
 //! test with `--no-capture` to see all figures.
 
 mod meter;
+mod small_reads;
 mod workload;
 
 use meter::Cost;

@@ -48,13 +48,13 @@ pub(super) struct Size {
     pub buckets: usize,
 }
 
-struct Cluster {
+pub(super) struct Cluster {
     simulation: Simulation,
     network: SimulatedNetwork,
     meter: Meter,
     processes: Vec<SimulatedNode>,
-    stores: Vec<ClusterStore>,
-    costs: Costs,
+    pub(super) stores: Vec<ClusterStore>,
+    pub(super) costs: Costs,
 }
 
 struct Buckets {
@@ -78,7 +78,7 @@ pub(super) fn measure(size: Size) -> Costs {
 }
 
 impl Cluster {
-    fn start(simulation: Simulation) -> Self {
+    pub(super) fn start(simulation: Simulation) -> Self {
         let mut cluster = Cluster {
             network: SimulatedNetwork::new(&simulation, Faults::none()),
             simulation,
@@ -111,6 +111,7 @@ impl Cluster {
             peer_logs: Arc::default(),
             limits: Limits {
                 inline_max_bytes: 0,
+                part_min_bytes: 1,
                 tombstone_age_s: TOMBSTONE_AGE_S,
                 ..Limits::default()
             },
@@ -296,7 +297,7 @@ impl Cluster {
     }
 
     /// Measures a request through each node, after a first one that may fill caches.
-    async fn request(&mut self, name: &str, request: impl AsyncFn(&ClusterStore)) {
+    pub(super) async fn request(&mut self, name: &str, request: impl AsyncFn(&ClusterStore)) {
         for account in ["warm-up", name] {
             for store in &self.stores {
                 charged_to(account.to_owned(), Box::pin(request(store))).await;
@@ -345,14 +346,14 @@ impl Cluster {
     }
 }
 
-async fn create_bucket(store: &ClusterStore, name: &str) -> BucketInfo {
+pub(super) async fn create_bucket(store: &ClusterStore, name: &str) -> BucketInfo {
     store
         .create_bucket(&origin(), &BucketName::parse(name).unwrap(), None)
         .await
         .unwrap()
 }
 
-async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Option<VersionId> {
+pub(super) async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Option<VersionId> {
     let body = Body::from_bytes(format!("{}/{name}", bucket.name).into_bytes());
     let object = store
         .put_object(&origin(), bucket, &key(name), PutObject::default(), body)

@@ -91,7 +91,7 @@ impl Cluster {
         let put = PutObject {
             metadata,
             condition,
-            is_form: false,
+            ..PutObject::default()
         };
         self.stores[0]
             .put_object(&self.origin, &self.bucket, &key(name), put, body)
@@ -437,7 +437,11 @@ fn multipart_checksums_need_the_customer_key_in_both_schemes() {
             assert_eq!(info.checksum.map(|stored| stored.value), Some(checksum));
             assert_eq!(info.parts[1].checksum, parts[1].checksum(Algorithm::Crc32));
             assert_eq!(complete().await.as_ref(), Ok(&info), "a retry");
-            assert!(cluster.get_with_customer_key("a").await == Ok((info, content.concat())));
+            let (mut read_info, read_content) = cluster.get_with_customer_key("a").await.unwrap();
+            // The read has not requested the parts.
+            read_info.parts.clone_from(&info.parts);
+            assert_eq!(read_info, info);
+            assert!(read_content == content.concat());
         }
     });
 }

@@ -53,7 +53,7 @@ impl Cluster {
             PutObject {
                 metadata,
                 condition,
-                is_form: false,
+                ..PutObject::default()
             },
             Body::from_bytes("new"),
         );

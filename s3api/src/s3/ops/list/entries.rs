@@ -11,6 +11,7 @@ use crate::http::budget::meter;
 use crate::http::xml::Writer;
 use crate::object::STANDARD;
 use crate::object::import::CHANGE_TOKEN;
+use crate::s3::ops::import::format_change_token;
 use crate::s3::ops::response::{KeyEncoding, write_checksum_kind, write_identity};
 use crate::store::listing::{self, Entry, Listing};
 use crate::store::scan::ListedObject;
@@ -61,7 +62,7 @@ impl XmlEntry for ListedVersion {
             .text("VersionId", self.version.as_str())
             .value("IsLatest", self.is_latest)
             .time_ms("LastModified", self.modified)
-            .optional(CHANGE_TOKEN, self.token.map(|token| format!("{token:032x}")));
+            .optional(CHANGE_TOKEN, self.token.map(format_change_token));
     }
 
     fn object(&self) -> Option<&ListedObject> {

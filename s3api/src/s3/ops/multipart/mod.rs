@@ -163,7 +163,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         customer_key,
     };
     let write = server.store.complete_upload(&origin, &bucket, &key, complete_upload);
-    let Written { info, token } = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
+    let Written { info, token, .. } = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
     let location = format!("/{}/{}", bucket.name, uri::encode(key.as_str().as_bytes(), b"/"));
     let mut writer = Writer::new("CompleteMultipartUploadResult");
     writer

@@ -27,7 +27,7 @@ use crate::s3::server::ServerState;
 use crate::settings::encryption::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
 use crate::settings::{Setting, SettingsChange};
 use crate::store::multipart::PartInfo;
-use crate::store::{HeadObject, ObjectAddress, Reader};
+use crate::store::{HeadObject, Reader};
 
 /// The maximum length of an SSE-KMS encryption context.
 const CONTEXT_MAX_BYTES: usize = 8 << 10;
@@ -237,11 +237,11 @@ pub(crate) async fn unlock(
 pub(crate) async fn head(
     server: &ServerState,
     request: &S3Request,
-    address: ObjectAddress<'_>,
+    head: HeadObject<'_>,
     read_with_mode: Option<&ReadWithMode>,
 ) -> Result<ObjectInfo, StoreError> {
     let customer = customer_key(server, request, "").ok().flatten();
-    let head = HeadObject::new(address)
+    let head = head
         .with_guarantee(ReadWithMode::guarantee_of(read_with_mode))
         .with_checksums(customer.as_ref());
     ReadWithMode::record(read_with_mode, server.store.head_object(head).await)
