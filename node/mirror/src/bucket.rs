@@ -132,7 +132,8 @@ impl Bucket {
             day_ms: DAY_MS,
             owner: None,
             lists_versions: true,
-            lists_tokens: false,
+            // A mirror compares them with those in its ledger.
+            lists_tokens: client.session.options.ledger_directory.is_some(),
             dialect: None,
             server: String::new(),
             unsupported: Mutex::default(),

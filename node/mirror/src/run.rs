@@ -173,10 +173,7 @@ impl Mirror {
         let (session, options) = (&self.session, &self.session.options);
         session.start_phase(from, Phase::Listing, 0);
         let buckets = try_join(Bucket::open(&self.source, from), Bucket::open(&self.destination, to));
-        let (mut source, mut destination) = buckets.await?;
-        // Only the ledger has earlier tokens with which to compare them.
-        source.lists_tokens = options.ledger_directory.is_some();
-        destination.lists_tokens = source.lists_tokens;
+        let (source, destination) = buckets.await?;
         if !source.exists {
             return Err(Error::Other(format!("{} has no such bucket", self.source.profile.name)));
         }

@@ -22,6 +22,8 @@ struct Match<'a> {
     tokens: [&'a str; 2],
     /// Whether the source may be a backup, and whether it is one, which changes the meaning of metadata and tags.
     is_backup: [bool; 2],
+    /// `--delete` and `--overwrite`. Without them, a comparison tolerates attributes that only the copy has.
+    policy: [bool; 2],
     /// Present if either version has an ACL.
     acl_context: Option<&'a AclContext>,
 }
@@ -80,6 +82,7 @@ impl Job {
         is_tracked.then_some(Match {
             tokens: [original.entry.token.as_deref()?, copy.entry.token.as_deref()?],
             is_backup: [self.source_marks.may_be_backup(), self.is_from_backup()],
+            policy: [self.options().delete, self.options().overwrites()],
             acl_context: None,
         })
     }

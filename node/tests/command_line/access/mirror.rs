@@ -106,7 +106,7 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
 fn rerun_compares_only_the_versions_that_have_changed() {
     for is_versioned in [false, true] {
         let node = Node::start();
-        node.run("bucket create copy --owner owner");
+        node.run("key allow owner --create-buckets");
         if is_versioned {
             node.run("bucket versioning photos enable");
         }
@@ -142,6 +142,24 @@ fn rerun_compares_only_the_versions_that_have_changed() {
         }
         assert_eq!(run(" --verify")["failure_count"], 1);
     }
+}
+
+#[test]
+fn delete_removes_an_annotation_that_a_plain_rerun_has_kept() {
+    let node = Node::start();
+    node.run("key allow owner --operator");
+    let annotation = "a?annotation&annotationName=label";
+    node.as_owner("PUT /photos/a", &[], "text");
+    node.as_owner(&format!("PUT /photos/{annotation}"), &[], "cat");
+    let status_after = |options: &str| {
+        let output = mirror(&node, &format!("owner/photos owner/copy{options}"));
+        assert!(output.status.success(), "{output:?}");
+        node.s3.send(&node.owner, &format!("GET /copy/{annotation}"), "").status
+    };
+    assert_eq!(status_after(""), 200);
+    node.as_owner(&format!("DELETE /photos/{annotation}"), &[], "");
+    assert_eq!(status_after(""), 200);
+    assert_eq!(status_after(" --delete"), 404);
 }
 
 #[test]
