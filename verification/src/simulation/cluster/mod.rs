@@ -33,7 +33,6 @@ use trellis_store::ClusterStore;
 use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 
 use super::Feature;
-use super::backup::Backup;
 use super::config::params::Params;
 use super::config::profile::Damage;
 use super::interceptor::Interceptor;
@@ -405,9 +404,12 @@ impl SimulatedCluster {
             .is_some_and(|node| node.trust.refusal_message().is_some())
     }
 
-    /// Backs up the rows of a node for its next start.
+    /// Backs up the rows of a node for its later starts.
     pub(crate) fn back_up(&self, index: usize) {
-        *self.slots[index].backup() = Some(Backup::of(&self.row_disk(index)));
+        self.slots[index]
+            .backup()
+            .get_or_insert_default()
+            .add(&self.row_disk(index));
     }
 
     fn start_workers(&self, node: &AssembledNode, env: &Env, is_selected: impl Fn(&str) -> bool) {

@@ -7,6 +7,7 @@ use trellis_env::Env;
 use trellis_storage::{BlockName, Blocks, Flush, MemoryBlocks, MemoryRows, OpenError, OpenReport, Rows};
 
 use super::SimulatedCluster;
+use crate::simulation::backup::Backup;
 use crate::simulation::removals::{Removals, WatchedBlocks, WatchedRows};
 
 /// The shortest time that a flush takes.
@@ -72,8 +73,9 @@ impl SimulatedCluster {
         });
         // Clear any corruption that did not prevent the store from opening.
         disk.restore_flipped_bits();
-        let backup = self.slots[index].backup().take();
-        if backup.is_some_and(|backup| backup.restore_layouts(&rows)) {
+        // The backup is kept, because another crash can lose a restored record before it is synced.
+        let is_restored = |backup: &Backup| backup.restore_layouts(&rows);
+        if self.slots[index].backup().as_ref().is_some_and(is_restored) {
             self.counters.count("a corrupt layout record was restored");
         }
         self.free_space_for_first_start(index, &rows);
