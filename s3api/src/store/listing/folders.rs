@@ -18,6 +18,8 @@ use crate::store::scan::{Page, Scan, UploadBound, UploadScan};
 
 /// A folder with at least this many keys is *large*: reading past it would cost more than another scan.
 const LARGE_FOLDER_KEYS: usize = 32;
+/// After a large folder, this many keys suffice to take the next one for large too.
+const SIBLING_FOLDER_KEYS: usize = 8;
 /// The limit of a scan that does not start in a large folder. Most of a longer page might be in one.
 const SCAN_ENTRIES: usize = 128;
 /// The maximum number of concurrent scans, and the maximum sum of their limits.
@@ -100,18 +102,23 @@ impl<T: Listed> ListingBuilder<T> {
         rehearsal.query.limit -= self.entries.len();
         let mut scans = Vec::new();
         let mut entries = 0;
+        let mut probe_keys = LARGE_FOLDER_KEYS;
         while scans.len() < SCANS_MAX
             && entries < ENTRIES_MAX
             && let Some(mut scan) = rehearsal.next_scan()
-            && let Some(mut page) = guesses.first_keys(&scan, LARGE_FOLDER_KEYS).await
+            && let Some(mut page) = guesses.first_keys(&scan, probe_keys).await
         {
             scan.limit = scan.limit.min(SCAN_ENTRIES);
             if self.query.is_within_folder(&page) {
                 scan.limit = 1;
+                probe_keys = SIBLING_FOLDER_KEYS;
             } else if is_first && scans.is_empty() {
                 break;
-            } else if page.resume.is_some() && scan.limit > LARGE_FOLDER_KEYS {
-                page = guesses.first_keys(&scan, scan.limit).await.unwrap_or(page);
+            } else {
+                if page.resume.is_some() && scan.limit > probe_keys {
+                    page = guesses.first_keys(&scan, scan.limit).await.unwrap_or(page);
+                }
+                probe_keys = LARGE_FOLDER_KEYS;
             }
             entries += scan.limit;
             scans.push(scan);
