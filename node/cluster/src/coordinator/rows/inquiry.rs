@@ -8,7 +8,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::usage::RESTORED_UNTIL;
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
-use trellis_spec::gate::Gate;
+use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::recovery::must_search_versions;
@@ -22,6 +22,7 @@ use trellis_spec::version::attempts::{AttemptInquiry, must_read_log};
 use super::operations::ClusterError;
 use crate::coordinator::quorum::replies::Rejections;
 use crate::coordinator::routing::place::Target;
+use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyTarget};
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
 
 impl Coordinator {
@@ -73,7 +74,7 @@ impl Coordinator {
         if must_search {
             match self.search_versions(&key, version, 1).await.map(|mut rows| rows.pop()) {
                 Ok(None) => {}
-                Ok(Some((row, _))) => return self.confirm_alive(row, version).await,
+                Ok(Some((row, _))) => return self.confirm_alive(&key, row, version).await,
                 Err(_) => return Finding::NoQuorum,
             }
         }
@@ -118,7 +119,18 @@ impl Coordinator {
 
     /// Reads a row that a search has found. The search repairs nothing, so the value may have been on a minority.
     #[boxed]
-    async fn confirm_alive(&self, row: Address, object: VersionId) -> Finding<Row> {
+    async fn confirm_alive(&self, key: &VersionedKey, row: Address, object: VersionId) -> Finding<Row> {
+        if row == key.row(RowId::Current) {
+            // The current row keeps its copy of a deleted version until the key is read, which clients may never do.
+            let target = KeyTarget {
+                key: key.clone(),
+                gate: GateState::default(),
+            };
+            let read = self.run_key(&target, KeyCommand::Get(Fetch::Metadata), KeyOptions::default());
+            if read.await.outcome.is_err() {
+                return Finding::NoQuorum;
+            }
+        }
         match self.read_row(&Target::of(row), Fetch::Metadata).await {
             Ok(found) if found.live().is_some_and(|row| row.names(object)) => {
                 found.accepted.map_or(Finding::NoQuorum, Finding::Alive)

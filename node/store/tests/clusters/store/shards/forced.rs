@@ -6,6 +6,7 @@
 //! version from being collected.
 
 mod clocks;
+mod deleted_versions;
 mod in_flight;
 mod losses;
 mod lost_bodies;
