@@ -73,7 +73,7 @@ const TABLE: &[(&str, Operation, [u128; 2])] = &[
     ("plain",     HeadMultipart,         [1, 1]),
     ("plain",     GetMultipart,          [1, 1]),
     ("plain",     List,                  [1, 1]),
-    ("plain",     ListFolders(4, 140),   [2, 2]),
+    ("plain",     ListFolders(4, 140),   [1, 1]),
     ("plain",     Visit,                 [1, 1]),
     ("plain",     Put(SMALL),            [1, 2]),
     ("plain",     Put(PHOTO),            [2, 3]),
@@ -93,7 +93,7 @@ const TABLE: &[(&str, Operation, [u128; 2])] = &[
     // The node has not looked up the bucket since it created it, so there is nothing to revalidate.
     ("plain",     DeleteBucket,          [6, 9]),
     ("versioned", Get(SMALL),            [1, 1]),
-    ("versioned", ListFolders(4, 140),   [2, 2]),
+    ("versioned", ListFolders(4, 140),   [1, 1]),
     ("versioned", Put(SMALL),            [1, 2]),
     ("versioned", Put(PHOTO),            [2, 3]),
     ("versioned", Copy(SMALL),           [2, 3]),
