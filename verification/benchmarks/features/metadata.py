@@ -1,6 +1,6 @@
 """Workloads whose cost is in the metadata: listings, versions, tags, conditional writes and buckets."""
 
-from bench import Bench
+from bench import ROUNDS, Bench
 from client import Query
 from contents import new_keys
 from stores import Store
@@ -92,7 +92,7 @@ def buckets(bench: Bench, store: Store) -> None:
     gets = [store.request("GET", f"/{name}/key") for name in names]
     bench.measure("GET from each of 1,000 buckets", store, gets, rounds=2)
     if store.name != "minio":  # Its commands are in a separate binary.
-        for subcommand in ("status", "bucket list"):
+        for subcommand in ("status", "bucket list") * ROUNDS:
             with bench.measuring(f"{subcommand}, 1,000 buckets", store.name, [store], with_commands=True):
                 store.cli(*subcommand.split(), ok=(0, 1))  # Status 1 reports a warning about the cluster's health.
     deleted = names[:100]

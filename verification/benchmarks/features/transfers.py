@@ -34,19 +34,21 @@ def measure_puts(bench: Bench, store: Store, bucket: str, label: str, size: int,
     bench.measure_writes(f"POST form {label}", store, forms, clients)
 
 
-def measure_multipart(bench: Bench, store: Store, row: str, path: str, payload: Payload, clients: int) -> None:
-    """Measures one upload. The cost of a part includes its share of the completion, where a store may copy data."""
+def measure_multipart(bench: Bench, store: Store, row: str, bucket: str, payload: Payload, clients: int) -> None:
+    """The cost of a part includes its share of the completion, where a store may copy data."""
     has_checksums = payload is Payload.CRC32
-    upload = store.initiate_upload(path, {"x-amz-checksum-algorithm": "CRC32"} if has_checksums else {})
-    bodies = [new_body(PART_BYTES) for _ in range(bench.count(12))]
-    checksums = [crc32(body) for body in bodies] if has_checksums else []
-    requests = [
-        store.request("PUT", path, {"uploadId": upload, "partNumber": number}, body=body, payload=payload)
-        for number, body in enumerate(bodies, 1)
-    ]
-    with bench.measuring(row, store.name, [store], len(requests)):
-        etags = [response.headers["etag"] for response in store.send_all(requests, clients=clients)]
-        store.send(store.completion(path, upload, etags, checksums))
+    for key in new_keys(ROUNDS):
+        path = f"/{bucket}/{key}"
+        upload = store.initiate_upload(path, {"x-amz-checksum-algorithm": "CRC32"} if has_checksums else {})
+        bodies = [new_body(PART_BYTES) for _ in range(bench.count(12))]
+        checksums = [crc32(body) for body in bodies] if has_checksums else []
+        requests = [
+            store.request("PUT", path, {"uploadId": upload, "partNumber": number}, body=body, payload=payload)
+            for number, body in enumerate(bodies, 1)
+        ]
+        with bench.measuring(row, store.name, [store], len(requests)):
+            etags = [response.headers["etag"] for response in store.send_all(requests, clients=clients)]
+            store.send(store.completion(path, upload, etags, checksums))
 
 
 def uploads(bench: Bench, store: Store) -> None:
@@ -68,7 +70,7 @@ def uploads(bench: Bench, store: Store) -> None:
     else:
         print(f"  {store.name}: skipped CRC64NVME, which requires the module awscrt", file=sys.stderr)
     row = "multipart upload, per part of 8 MiB"
-    measure_multipart(bench, store, row, f"/{bucket}/parts", Payload.CRC32, clients=10)
+    measure_multipart(bench, store, row, bucket, Payload.CRC32, clients=10)
 
 
 def downloads(bench: Bench, store: Store) -> None:
@@ -130,8 +132,7 @@ def https(bench: Bench, store: Store) -> None:
     for payload in (Payload.SIGNED, Payload.CRC32):
         for label, clients in [("one client", 1), ("ten clients", 10)]:
             row = f"HTTPS: part of 8 MiB, {payload.value}, {label}"
-            for key in new_keys(ROUNDS):
-                measure_multipart(bench, store, row, f"/{bucket}/{key}", payload, clients)
+            measure_multipart(bench, store, row, bucket, payload, clients)
 
 
 def measure_encryption(bench: Bench, store: Store, bucket: str, mode: str, writing: Headers, reading: Headers) -> None:
@@ -228,7 +229,8 @@ def coding(bench: Bench, store: Store) -> None:
 
     def measure_reads(state: str) -> None:
         bench.measure(f"coded GET 16 MiB{state}", store, store.gets(bucket, keys * 2), rounds=ROUNDS, clients=4)
-        ranges = store.ranges(f"/{bucket}/{keys[0]}", size, 4 * KIB, bench.count(200))
+        # The cost depends on which fragment of a block is missing, so the ranges cover the blocks of all objects.
+        ranges = [each for key in keys for each in store.ranges(f"/{bucket}/{key}", size, 4 * KIB, bench.count(40))]
         bench.measure(f"coded GET 4 KiB ranges{state}", store, ranges, clients=4)
 
     puts = store.puts(bucket, keys, size)
