@@ -88,15 +88,18 @@ def cell(workload: Workload, rounds: Rounds) -> str:
 
 
 def throughput_table(results: Results) -> str:
-    rows = [["Nodes", "Workload", *(name for name, _ in STORES.values()), "Ratio", "Client, cores"]]
+    """The chart has the rates of all stores, and the table of losses covers their latency and CPU time."""
+    rows = [["Workload", *dict.fromkeys(workload.cluster for workload in results)]]
+    cells: dict[str, list[str]] = {}
     for workload, stores in results.items():
-        cells = [cell(workload, stores[store]) if store in stores else "" for store in STORES]
         rates = {store: median(rounds, "rate") for store, rounds in stores.items()}
         rate = rates.pop("trellis")
-        ratio = f"{rate / max(rates.values()):.2f}" if rates else ""
-        cores = statistics.median(record["rate"] * record["client_cpu_ms"] / 1000 for record in stores["trellis"])
-        rows.append([str(workload.nodes), workload.name, *cells, ratio, f"{cores:.2f}"])
-    return table(rows)
+        notes = [f"{rate / max(rates.values()):.1f}×"] if rates else []
+        if failed := sum(record["failed"] for record in stores["trellis"]):
+            notes.append(f"{failed} failed")
+        row = cells.setdefault(workload.name, [workload.name, *[""] * (len(rows[0]) - 1)])
+        row[rows[0].index(workload.cluster)] = f"{number(rate)} ({'; '.join(notes)})" if notes else number(rate)
+    return table([*rows, *cells.values()])
 
 
 def latency_table(results: Results) -> str:
