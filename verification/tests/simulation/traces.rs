@@ -70,6 +70,20 @@ fn traces_of_correct_nodes_replay_without_mismatch() {
     assert_traces_replay(runs, vec![1, 3, 5]);
 }
 
+/// A write that has lost a race does not wait for an offline replica, which may not have been asked, or may still reply.
+#[test]
+fn traces_of_racing_writers_replay_while_a_node_is_offline() {
+    let options = "--profile varied --nodes 3 --safety-max-s 6 --keys-max 1 --without corruption --spare clocks \
+         --spare disks --spare layouts --force clients=16 think-time-ms=1 flush-ms=3 partitions=4 replicas=3 \
+         fault-gap-ms=500 downtime-ms=1000 link-fault-ms=1000 progress-phase=false limits.straggler_timeout_ms=2";
+    Runs::forced([options]).at_least(2).until(|setup| {
+        let (run, parts) = run_recorded(setup);
+        let report = replay(parts);
+        assert!(report.is_good(), "{}\n{report}", run.setup);
+        require(report.tally.attempts > 100, "too few attempts")
+    });
+}
+
 #[test]
 fn recording_changes_nothing() {
     let [setup] = Runs::forced(["--profile varied --nodes 3 --safety-max-s 3 --clients-max 3 \

@@ -75,6 +75,8 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     own_reservation: Option<Reservation>,
     /// The same for the other members.
     reservations: Vec<Reservation>,
+    /// The round and the member of each request whose outcome the state machine has not received. It receives only one.
+    outstanding: Vec<(u32, NodeId)>,
     /// The events that the last straggler timeout has produced.
     events: VecDeque<OnceEvent>,
 }
@@ -98,6 +100,7 @@ impl<'a> OnceQuorum<'a> {
             priority: None,
             own_reservation: None,
             reservations: Vec::new(),
+            outstanding: Vec::new(),
             events: VecDeque::new(),
         }
     }
@@ -254,6 +257,13 @@ impl<'a> OnceQuorum<'a> {
             call = Box::pin(std::future::ready(received));
         }
         self.quorum.add_call(call);
+        self.outstanding.push((round, member));
+    }
+
+    /// Stops waiting for a request, and returns whether it was outstanding.
+    fn take_outstanding(&mut self, round: u32, member: NodeId) -> bool {
+        let mut matching = self.outstanding.extract_if(.., |request| *request == (round, member));
+        matching.next().is_some()
     }
 
     /// Waits for the next event. `row` returns the key that determines the write's shard.
@@ -266,13 +276,18 @@ impl<'a> OnceQuorum<'a> {
                 Err(Timeout::Stragglers) => self.on_stragglers(),
                 Err(Timeout::Deadline) => return OnceEvent::Timeout(Timeout::Deadline),
                 Ok(received) => {
+                    let is_outstanding = self.take_outstanding(received.round, received.node);
                     if is_redirection(&received.reply)
                         && let Some(place) = self.coordinator.redirect(self.place(), &row(), &received.reply).await
                     {
                         self.members = place.sets.members();
                         return OnceEvent::View(self.quorum.move_to(place));
                     }
-                    return self.on_reply(received);
+                    // A replica that was reported as inconclusive can still reply. Only the tracker needs that reply.
+                    let event = self.on_reply(received);
+                    if is_outstanding {
+                        return event;
+                    }
                 }
             }
         }
@@ -302,10 +317,13 @@ impl<'a> OnceQuorum<'a> {
         // it expires, and so delay all writers of the key.
         if self.is_preempted && self.quorum.tracker.is_proposal(self.round) {
             let place = &self.quorum.place;
-            let is_offline = |member: &&NodeId| !self.coordinator.is_connected(place.node_of(**member));
-            for member in self.route.silent.iter().filter(is_offline) {
-                self.events.push_back(OnceEvent::Inconclusive(self.round, *member));
-            }
+            let is_offline =
+                |member| self.route.silent.contains(&member) && !self.coordinator.is_connected(place.node_of(member));
+            let abandoned = self
+                .outstanding
+                .extract_if(.., |(round, member)| *round == self.round && is_offline(*member));
+            self.events
+                .extend(abandoned.map(|(round, member)| OnceEvent::Inconclusive(round, member)));
         }
         self.events.push_back(OnceEvent::Timeout(Timeout::Stragglers));
     }
@@ -321,6 +339,7 @@ impl<'a> OnceQuorum<'a> {
         self.quorum.restart();
         self.own_reservation = None;
         self.reservations.clear();
+        self.outstanding.clear();
         self.events.clear();
         (self.round, self.has_reserved) = (0, false);
         let (coordinator, started) = (self.coordinator, self.retries.started);
