@@ -220,6 +220,14 @@ pub fn probed_reply<V: Value, R: Rules>(
     reply
 }
 
+/// Whether the reply to a [`probe`] shows that the replica has never held a value under `stamp`.
+///
+/// A replica of release 0.5.0 can blame its disk for an offer that it has stored, so such a reply counts as a rejection
+/// only if a later probe confirms it. A row's highest stamp never falls below that of a value which a reader has seen.
+pub fn confirms_decline<V, R: Rules>(stamp: Stamp, reply: &Reply<V>) -> bool {
+    matches!(reply, Reply::Nack { seen } if *seen < stamp) || R::has_flaw(Flaw::DeclineUnconfirmed)
+}
+
 /// The call to send to a replica of release 0.5.0 instead of `call`; `None` if `call` is not a reservation. It must not
 /// carry a hold.
 pub fn probe_call<R: Rules>(call: &Call) -> Option<Call> {

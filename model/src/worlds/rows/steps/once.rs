@@ -7,12 +7,12 @@
 use trellis_spec::layout::{Refusal, View};
 use trellis_spec::register::{Audience, Reply, Request, Route, WriteMode, rejection_counts};
 use trellis_spec::replica::Rejection;
-use trellis_spec::reservation::{probe, probed_reply};
+use trellis_spec::reservation::{confirms_decline, probe, probed_reply};
 
 use crate::operations::coordinator::{Call, CallReply, Coordinator, Move, SharedCoordinator};
 use crate::operations::script::Kind;
 use crate::operations::value::{Key, RowValue};
-use crate::worlds::rows::{Column, Slot, State, World};
+use crate::worlds::rows::{Column, Resend, Slot, State, World};
 use crate::worlds::rules::MutantRules;
 
 impl World {
@@ -36,22 +36,32 @@ impl World {
         })
     }
 
-    /// Passes the reply of a replica to an operation. `is_resent` is whether the replica has served the request before.
-    pub(super) fn deliver_reply(
-        &self,
-        state: &mut State,
-        (op, column): (usize, usize),
-        reply: CallReply,
-        is_resent: bool,
-    ) {
+    /// The [probe](Resend::OrProbe) that an operation sends to a replica instead of its current request, if any.
+    pub(super) fn probe_after_decline(&self, state: &State, op: usize, column: usize) -> Option<Call> {
+        let has_declined = self.resend == Resend::OrProbe
+            && self.old_replicas.contains(&(column as u8))
+            && state.columns[column].slots[op] == Slot::Served;
+        let Some(Call::Row(key, Request::Write(_))) = &state.running(op)?.call else {
+            return None;
+        };
+        has_declined.then(|| Call::Row(*key, probe()))
+    }
+
+    /// Passes the reply of a replica to an operation.
+    pub(super) fn deliver_reply(&self, state: &mut State, (op, column): (usize, usize), reply: CallReply) {
         let Some(running) = state.running(op).filter(|_| self.route(op).is_some()) else {
             return self.receive_reply(state, op, column, reply);
         };
         let is_offer = matches!(running.call, Some(Call::Row(_, Request::Write(_))));
-        let is_conclusive = !is_offer || rejection_counts::<MutantRules>(is_resent);
+        let is_resent = state.columns[column].slots[op] == Slot::Served;
+        let is_probed = self.probe_after_decline(state, op, column).is_some();
+        let is_conclusive = match is_probed {
+            true => matches!(&reply, CallReply::Row(reply) if confirms_decline::<_, MutantRules>(running.stamp, reply)),
+            false => !is_offer || rejection_counts::<MutantRules>(is_resent),
+        };
         let is_rejected = matches!(&reply, CallReply::Row(reply) if *reply != Reply::Accept);
         // This refusal also stands for a full disk and for a corrupt row.
-        let is_declined = reply == CallReply::Refused(Refusal::Entering);
+        let is_declined = is_probed || reply == CallReply::Refused(Refusal::Entering);
         if !is_declined && (is_conclusive || !is_rejected) {
             return self.receive_reply(state, op, column, reply);
         }

@@ -31,6 +31,7 @@ impl World {
     pub(crate) fn serve_current_request(&self, state: &mut State, op: u8, column: u8) -> CallReply {
         let definite = self.definite_operations(state);
         let newest_returned = state.answered;
+        let probe = self.probe_after_decline(state, op.into(), column.into());
         let running = state
             .running_mut(op.into())
             .expect("only running operations are served");
@@ -39,7 +40,8 @@ impl World {
             running.watermark = newest_returned;
         }
         let (view, audience) = (running.view, running.audience);
-        let call = running.call.clone().expect("an operation that is served has a request");
+        let call = probe.or_else(|| running.call.clone());
+        let call = call.expect("an operation that is served has a request");
         if self.votes_unstored(op.into(), &state.columns[usize::from(column)], view) {
             return self.serve_unstored(column.into(), state.column(column.into()), view, call);
         }
