@@ -15,7 +15,7 @@ use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Audience, Reply, Request, Route, rejection_counts};
-use trellis_spec::reservation::{Effect, probe_call, reply_from_probe};
+use trellis_spec::reservation::{Effect, confirms_decline, probe_call, reply_from_probe};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Response;
@@ -63,6 +63,8 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     /// The route that the state machine has.
     route: Route,
     retries: Retries,
+    /// The stamp under which the value was last sent.
+    offered: Stamp,
     /// The latest round under the current stamp, or zero.
     round: u32,
     /// Whether a replica has rejected that round because of a newer ballot.
@@ -94,6 +96,7 @@ impl<'a> OnceQuorum<'a> {
             members,
             route,
             retries: Retries::new(coordinator.env.clock.monotonic()),
+            offered: Stamp::ZERO,
             round: 0,
             is_preempted: false,
             has_reserved: false,
@@ -155,7 +158,11 @@ impl<'a> OnceQuorum<'a> {
             positions.filter_map(|(position, member)| audience.includes(position, member).then_some(member));
         let reserved_stamp = match Effect::of_call::<NodeRules>(&call) {
             Some(Effect::Reserves { stamp, .. }) => Some(stamp),
-            Some(Effect::Writes(_) | Effect::Raises(_)) | None => None,
+            Some(Effect::Writes(stamp)) => {
+                self.offered = stamp;
+                None
+            }
+            Some(Effect::Raises(_)) | None => None,
         };
         self.start_round(round, reserved_stamp.is_none());
         let body = self.has_reserved.then(|| offer_body(self.priority));
@@ -266,8 +273,34 @@ impl<'a> OnceQuorum<'a> {
         matching.next().is_some()
     }
 
-    /// Waits for the next event. `row` returns the key that determines the write's shard.
-    pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> OnceEvent {
+    /// Whether a replica of release 0.5.0 has blamed its disk for an offer, which it may have stored nonetheless.
+    fn needs_probe(&self, received: &RoundReply) -> bool {
+        received.blames_disk()
+            && received.is_confirmed.is_none()
+            && received.round == self.round
+            && self.quorum.tracker.is_proposal(self.round)
+            && !self.coordinator.calls.can_reserve(self.place().node_of(received.node))
+    }
+
+    /// Holds back a reply until the same replica has served `probe`. The request stays outstanding.
+    fn send_probe(&mut self, mut declined: RoundReply, probe: Call) {
+        let stamp = self.offered;
+        let coordinator = self.coordinator;
+        let pending = coordinator.call_member(self.place(), declined.node, Lane::Control, probe);
+        self.quorum.add_call(Box::pin(async move {
+            let (reply, _) = pending.await;
+            declined.is_confirmed = Some(decline_is_confirmed(stamp, &reply));
+            declined
+        }));
+    }
+
+    /// Waits for the next event. `row` returns the key that determines the write's shard, and `probe` the
+    /// [probe](trellis_spec::reservation::probe) of that row.
+    pub(in crate::coordinator) async fn next(
+        &mut self,
+        row: &(dyn Fn() -> RowKey + Sync),
+        probe: &(dyn Fn() -> Call + Sync),
+    ) -> OnceEvent {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return event;
@@ -275,6 +308,7 @@ impl<'a> OnceQuorum<'a> {
             match poll_fn(|context| self.quorum.poll_reply(context)).await {
                 Err(Timeout::Stragglers) => self.on_stragglers(),
                 Err(Timeout::Deadline) => return OnceEvent::Timeout(Timeout::Deadline),
+                Ok(received) if self.needs_probe(&received) => self.send_probe(received, probe()),
                 Ok(received) => {
                     let is_outstanding = self.take_outstanding(received.round, received.node);
                     if is_redirection(&received.reply)
@@ -305,7 +339,9 @@ impl<'a> OnceQuorum<'a> {
                 OnceEvent::Inconclusive(round, member)
             }
             Some(Vote::Preempted | Vote::Rejected) => OnceEvent::Reply(round, member, received.reply),
-            None if received.is_declined() => OnceEvent::Declined(round, member),
+            None if received.is_declined() && received.is_confirmed != Some(false) => {
+                OnceEvent::Declined(round, member)
+            }
             None => OnceEvent::Inconclusive(round, member),
         }
     }
@@ -379,6 +415,17 @@ impl<'a> OnceQuorum<'a> {
     pub(in crate::coordinator) fn finish(self) {
         self.quorum.finish(());
     }
+}
+
+/// Whether the reply to a probe shows that the replica has never held a value under `stamp`.
+fn decline_is_confirmed(stamp: Stamp, call_reply: &CallReply) -> bool {
+    if let CallReply::Row { reply, .. } = call_reply {
+        return confirms_decline::<_, NodeRules>(stamp, reply);
+    }
+    matches!(
+        call_reply,
+        CallReply::Key { response: Response::Current { reply, .. }, .. } if confirms_decline::<_, NodeRules>(stamp, reply)
+    )
 }
 
 /// A replica's answer to a reservation or a value.

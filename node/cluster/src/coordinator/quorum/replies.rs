@@ -33,6 +33,8 @@ pub struct RoundReply {
     is_corrupt: bool,
     /// Whether an earlier copy of the request may have been served. Only a client's unconditional write sets it.
     pub(super) was_lost: bool,
+    /// Whether a probe has confirmed that the replica has not stored the value. `None` if none was sent.
+    pub(super) is_confirmed: Option<bool>,
     /// The vote that a full replica has not stored, if the attempt may count it.
     pub(super) unstored: Option<Box<Reply<Row>>>,
 }
@@ -46,6 +48,7 @@ impl RoundReply {
             fault,
             is_corrupt: false,
             was_lost: false,
+            is_confirmed: None,
             unstored: None,
         }
     }
@@ -63,6 +66,11 @@ impl RoundReply {
     pub(super) fn is_declined(&self) -> bool {
         let has_cause = self.fault.is_some() || self.is_corrupt;
         self.reply == CallReply::Full || is_redirection(&self.reply) || (self.reply == CallReply::Failed && has_cause)
+    }
+
+    /// Whether the replica has reported that its disk is full or cannot be written.
+    pub(super) fn blames_disk(&self) -> bool {
+        self.reply == CallReply::Full || self.fault.is_some_and(|fault| fault != StorageFault::Overloaded)
     }
 }
 

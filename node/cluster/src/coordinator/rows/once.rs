@@ -4,6 +4,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Content, Input, Once, OnceOutcome, OpId, RoundRequest, Step};
+use trellis_spec::reservation::probe;
 use trellis_spec::row::Row;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::upload::renews_claim;
@@ -81,6 +82,11 @@ impl Coordinator {
             let write: Once<Row, NodeRules> = Once::new(place.sets.clone(), route, op, content, until_us);
             recorded::attempt(self.replica.recorder(), row, place, write)
         };
+        let call_of = |request| Call::Row {
+            key: row.key.clone(),
+            gate: row.gate.cloned(),
+            request,
+        };
         let mut input = Input::Start(stamp);
         let outcome = loop {
             let seen = match write.on(input) {
@@ -101,14 +107,13 @@ impl Coordinator {
                         let members = audience.recipients(&quorum.place().sets);
                         members.into_iter().for_each(|member| run.record_sent(member, &request));
                     });
-                    let (key, gate) = (row.key.clone(), row.gate.cloned());
-                    quorum.send(round, audience, Call::Row { key, gate, request });
+                    quorum.send(round, audience, call_of(request));
                     None
                 }
                 Step::Wait => None,
             };
             let Some(seen) = seen else {
-                input = input_of(quorum.next(&|| row.key.clone()).await);
+                input = input_of(quorum.next(&|| row.key.clone(), &|| call_of(probe())).await);
                 continue;
             };
             let Some(above) = Box::pin(quorum.prepare_retry(stamp, seen, until_us)).await else {

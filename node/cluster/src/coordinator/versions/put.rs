@@ -4,9 +4,10 @@
 use trellis_env::boxed;
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::reservation::probe;
 use trellis_spec::row::Object;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Input, RowId, Step};
+use trellis_spec::version::{Input, Request, RowId, Step};
 
 use super::{KeyCommand, KeyOperation, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
 use crate::coordinator::Coordinator;
@@ -29,6 +30,13 @@ impl Coordinator {
         let operation = KeyOperation::new(command, place.sets.clone(), options.op, options.until_us);
         let mut quorum = OnceQuorum::new(self, place);
         let mut operation = operation.with_route(quorum.route().clone());
+        let call_of = |request| Call::Key {
+            key: target.key.clone(),
+            gate: target.gate,
+            request,
+        };
+        let current_row = || target.key.row(RowId::Current).key;
+        let current_row_probe = || call_of(Request::Row(RowId::Current, probe()));
         let mut stamp = Stamp::ZERO;
         let mut step = Step::NeedStamp {
             above: stamp,
@@ -67,11 +75,10 @@ impl Coordinator {
                     audience,
                     request,
                 } => {
-                    let (key, gate) = (target.key.clone(), target.gate);
-                    quorum.send(round, audience, Call::Key { key, gate, request });
+                    quorum.send(round, audience, call_of(request));
                     Step::Wait
                 }
-                Step::Wait => operation.on(input_of(quorum.next(&|| target.key.row(RowId::Current).key).await)),
+                Step::Wait => operation.on(input_of(quorum.next(&current_row, &current_row_probe).await)),
             };
         };
         let gate = quorum.gate();
