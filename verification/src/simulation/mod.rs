@@ -67,7 +67,6 @@ use trellis_model::trace::TraceFile;
 
 use crate::history::Operation;
 use crate::history::anomaly::Kind;
-use crate::k2v::nanos;
 use checks::status::StatusPause;
 use checks::{progress, tolerance};
 use cluster::SimulatedCluster;
@@ -334,7 +333,7 @@ impl World {
         if self.params.has(Feature::WrongClocks) && self.params.nodes == 1 && offset == 2 * DAY {
             offset = self.journal.add_clock_offset(41 * 365 * DAY);
         }
-        self.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
+        self.cluster.advance_clocks(self.journal.clock_offset_us());
         self.journal
             .log_fault(format!("all clocks advance to {offset:?} ahead"));
     }

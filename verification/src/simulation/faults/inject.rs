@@ -95,8 +95,10 @@ pub(crate) async fn run(world: &World, until: Duration) {
 /// Ends the faults of links, clocks and full disks, and starts the nodes that are down.
 pub(crate) fn heal(world: &World) {
     world.cluster.heal_links();
+    // An advance of all clocks stands for time that has passed, so undoing it would be a new fault.
+    let offset_us = world.journal.clock_offset_us();
     for node in 0..world.cluster.len() {
-        world.cluster.set_clock(node, 0, 0);
+        world.cluster.set_clock(node, offset_us, 0);
         world.cluster.end_impairment(Impairment::Clock(node));
         world.cluster.row_disk(node).set_full(false);
         world.cluster.block_disk(node).set_full(false);
@@ -376,5 +378,26 @@ async fn skew_clocks(world: &World, until: Duration) {
             world.cluster.outages().begin(Impairment::Clock(node));
         }
         world.cluster.set_clock(node, offset_us, drift);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::workloads::Workloads;
+    use crate::simulation::{FaultProfile, Setup, conclude, run_catching_panics};
+
+    #[test]
+    fn healing_keeps_an_advance_of_all_clocks() {
+        let setup = Setup::with_profile(FaultProfile::Storm, 1, 3);
+        let run = run_catching_panics(setup, async move |setup, simulation, world| {
+            let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
+            world.advance_clocks();
+            let advanced_us = world.cluster.wall_us(0);
+            heal(&world);
+            assert_eq!(world.cluster.wall_us(0), advanced_us);
+            conclude(setup, &simulation, &world, &workloads)
+        });
+        assert_eq!(run.violations.join("\n"), "");
     }
 }

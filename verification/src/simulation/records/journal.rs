@@ -98,6 +98,11 @@ impl Journal {
         self.now() + nanos(self.state.lock().clock_offset)
     }
 
+    /// The time by which all clocks have been advanced.
+    pub(crate) fn clock_offset_us(&self) -> i64 {
+        (nanos(self.state.lock().clock_offset) / 1000).cast_signed()
+    }
+
     /// Records that all clocks are advanced by `step`, and returns their total offset.
     pub(crate) fn add_clock_offset(&self, step: Duration) -> Duration {
         let mut state = self.state.lock();
