@@ -124,6 +124,16 @@ impl Log {
         versions
     }
 
+    /// Whether a client has removed a version during a download that began at `start`, at least a grace period ago.
+    pub(super) fn has_outlasted_grace(&self, path: &ObjectPath, version: Id, start: u64) -> bool {
+        let grace = Duration::from_millis(self.world.params.limits.gc_grace_ms);
+        let end = self.now().saturating_sub(nanos(grace));
+        let state = self.state.lock();
+        let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
+        let mut operations = key.into_iter().flat_map(|(_, operations)| operations);
+        operations.any(|operation| removes_within(operation, version, Span { start, end }))
+    }
+
     /// Describes the first violation of each key.
     pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
         let keys = std::mem::take(&mut self.state.lock().keys);
@@ -150,6 +160,17 @@ impl Log {
         };
         keys.into_iter().filter_map(describe).collect()
     }
+}
+
+/// Whether an acknowledged operation has deleted or replaced a version, and can have done so within `span`.
+fn removes_within(operation: &Operation, version: Id, span: Span) -> bool {
+    let removed = match (&operation.action, &operation.outcome) {
+        (Action::Delete(id, _), Outcome::Done) => *id,
+        // Without versioning, the deletion of a key creates no marker.
+        (Action::Write(..), Outcome::Written(Id::Null, _) | Outcome::Done) => Id::Null,
+        _ => return false,
+    };
+    removed == version && operation.span.start.max(span.start) <= operation.span.end.min(span.end)
 }
 
 /// Formats the operations that started before the wrong response ended: the latest ones, and all that concern the
@@ -211,5 +232,28 @@ fn event(action: &Action, outcome: &Outcome) -> &'static str {
         (Action::ListVersions(_) | Action::ListObjects, _) => "versions: a key was listed",
         (_, Outcome::Found(..)) => "versions: a version was read",
         _ => "versions: other responses",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trellis_s3api::object::lock::Bypass;
+
+    use super::*;
+
+    #[test]
+    fn only_a_removal_of_the_same_version_within_the_span_counts() {
+        let deletion = |outcome| Operation {
+            span: Span { start: 10, end: 20 },
+            action: Action::Delete(Id::Stamped(7), Bypass::None),
+            outcome,
+        };
+        let counts = |outcome, version, start, end| removes_within(&deletion(outcome), version, Span { start, end });
+        assert!(counts(Outcome::Done, Id::Stamped(7), 5, 15));
+        assert!(!counts(Outcome::Done, Id::Stamped(8), 5, 15), "another version");
+        assert!(!counts(Outcome::Locked, Id::Stamped(7), 5, 15), "not deleted");
+        assert!(!counts(Outcome::Done, Id::Stamped(7), 5, 9), "within the grace period");
+        assert!(!counts(Outcome::Done, Id::Stamped(7), 21, 30), "before the download");
+        assert!(!counts(Outcome::Done, Id::Stamped(7), 15, 12), "a short download");
     }
 }

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use trellis_cluster::BlockError;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -264,11 +265,19 @@ impl Requester {
                 }
                 None => store.get_object(GetObject::current(bucket, key)).await.result?,
             };
-            download(store, reader).await
+            let (version, _) = version_in(reader.info());
+            Ok((version, download(store, reader).await))
         });
-        let result = result
-            .await
-            .map(|(info, bytes)| self.found_outcome(path, &info, &bytes));
+        let result = result.await.and_then(|(version, downloaded)| match downloaded {
+            Ok((info, bytes)) => Ok(self.found_outcome(path, &info, &bytes)),
+            // The manual allows this error, because the blocks of a deleted version are kept only for the grace period.
+            Err(StoreError::Internal(message))
+                if message == BlockError::Missing.to_string() && self.log.has_outlasted_grace(path, version, start) =>
+            {
+                Err(Outcome::Unknown(message))
+            }
+            Err(error) => Err(self.outcome_of(&error)),
+        });
         self.record(path, start, Action::Get(id), result)
     }
 
