@@ -33,7 +33,7 @@ use trellis_cluster::{LayoutSnapshot, Redundancy};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};
-use trellis_spec::share::{Pieces, Share};
+use trellis_spec::share::Pieces;
 use trellis_spec::stamp::Stamp;
 
 use super::World;
@@ -42,7 +42,7 @@ use super::records::ledger::Acknowledged;
 use crate::stored::blocks_of;
 use disks::{ballot_of, cell, cells, has_reference, layout_state, name_of, nodes_of, purge_watermark, version_of};
 use location::{Location, stored_map};
-use pieces::{has_share, holds_for_every_majority, pieces};
+use pieces::{are_shares_derivable, has_share, holds_for_every_majority, pieces};
 
 pub(crate) use acknowledged::acknowledge;
 
@@ -438,9 +438,8 @@ impl Inspection {
     fn last_layout_with_sync(&self, partition: Partition, version: LayoutVersion) -> LayoutVersion {
         let Some(state) = &self.newest else { return version };
         let moves_nothing = |later: &Layout, earlier: &Layout| {
-            later.forced.is_none()
-                && later.shares(partition).any(|(_, share)| share != Share::Copy)
-                && later.shares(partition).eq(earlier.shares(partition))
+            let shares = |layout: &Layout| layout.shares(partition).collect();
+            later.forced.is_none() && are_shares_derivable(&shares(earlier), &shares(later))
         };
         let known = state.peer.knowledge.newest_first();
         let layouts = Vec::from_iter(known.skip_while(|layout| layout.version > version));

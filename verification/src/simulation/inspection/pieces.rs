@@ -1,8 +1,10 @@
 //! Finds the *pieces* of a block, its copies and fragments, on the simulated disks.
 
+use std::collections::BTreeMap;
+
 use trellis_cluster::decode;
 use trellis_spec::layout::Layout;
-use trellis_spec::quorum::majority;
+use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{BlockName, BlockReference};
 use trellis_spec::share::{Code, Pieces, Share};
 use trellis_storage::fragment;
@@ -24,6 +26,15 @@ pub(crate) fn pieces(world: &World, node: usize, block: BlockName) -> Pieces {
 pub(crate) fn has_share(world: &World, layout: &Layout, node: usize, block: BlockName) -> bool {
     let share = layout.share(world.cluster.id(node), layout.block_partition_of(&block.0));
     pieces(world, node, block).covers(share.unwrap_or(Share::Copy))
+}
+
+/// Whether `later` has a code or a witness, the same owners as `earlier`, and only shares that each owner can derive
+/// from its own.
+pub(super) fn are_shares_derivable(earlier: &BTreeMap<NodeId, Share>, later: &BTreeMap<NodeId, Share>) -> bool {
+    let is_derivable = |(from, to): (&Share, &Share)| from == to || *from == Share::Copy || *to == Share::Nothing;
+    later.values().any(|share| *share != Share::Copy)
+        && earlier.keys().eq(later.keys())
+        && earlier.values().zip(later.values()).all(is_derivable)
 }
 
 /// Whether the combined pieces of every majority of the owners satisfy a predicate.
@@ -55,5 +66,28 @@ pub(crate) fn count_damage(world: &World, node: usize, file: BlockName) {
     };
     if world.params.has_shares() && references(world, node).iter().any(is_fragment_of) {
         world.counters.count("coding: a fragment was damaged");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owners(first: u64, shares: [Share; 3]) -> BTreeMap<NodeId, Share> {
+        (first..).map(NodeId).zip(shares).collect()
+    }
+
+    #[test]
+    fn shares_are_derivable_only_if_no_owner_needs_new_data() {
+        let copies = owners(1, [Share::Copy; 3]);
+        let witness = owners(1, [Share::Nothing, Share::Copy, Share::Copy]);
+        let other_witness = owners(1, [Share::Copy, Share::Nothing, Share::Copy]);
+        let other_owners = owners(2, [Share::Nothing, Share::Copy, Share::Copy]);
+        assert!(are_shares_derivable(&copies, &witness));
+        assert!(are_shares_derivable(&witness, &witness));
+        assert!(!are_shares_derivable(&copies, &copies));
+        assert!(!are_shares_derivable(&witness, &copies));
+        assert!(!are_shares_derivable(&witness, &other_witness));
+        assert!(!are_shares_derivable(&copies, &other_owners));
     }
 }
