@@ -11,20 +11,16 @@
 //!
 //! Like [holds](crate::hold), reservations only delay or reject requests, as the network may. No result depends on
 //! them, and they are kept only in memory.
-//!
-//! A replica of release 0.5.0 cannot reserve. A [probe](probe_call) gives the same answer, but delays nothing.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::flaw::{Flaw, Rules};
-use crate::gate::Gate;
-use crate::peer::{Call, CallReply};
-use crate::register::{Purpose, Reply, Request, Value};
-use crate::replica::Target;
+use crate::peer::Call;
+use crate::register::{Purpose, Request};
 use crate::row::RowKey;
 use crate::stamp::Stamp;
-use crate::version::{self, Response};
+use crate::version;
 
 /// The number of ended reservations that a replica remembers, because a write or a release can overtake the request
 /// that it ends.
@@ -191,86 +187,10 @@ impl Reservations {
     }
 }
 
-/// The request that stands in for a reservation. Every replica rejects it with the highest stamp of the row, and stores
-/// nothing.
-pub fn probe<V>() -> Request<V> {
-    Request::Prepare {
-        ballot: Stamp::ZERO,
-        purpose: Purpose::Settle,
-    }
-}
-
-/// The reply to `reservation`, given the `reply` to its [`probe`] and the replica's `gate`. `is_unversioned_object` is
-/// whether the request addresses an object's row outside the versioning protocol.
-pub fn probed_reply<V: Value, R: Rules>(
-    reservation: &Request<V>,
-    reply: Reply<V>,
-    gate: Gate,
-    is_unversioned_object: bool,
-) -> Reply<V> {
-    // A gate admits the probe, because it settles.
-    if gate.refuses::<V, R>(reservation) || (is_unversioned_object && gate.refuses_unversioned::<V, R>(reservation)) {
-        return Reply::Gated;
-    }
-    if let (Request::Prepare { ballot, .. }, Reply::Nack { seen }) = (reservation, &reply)
-        && (ballot >= seen || R::has_flaw(Flaw::ProbeAlwaysAgrees))
-    {
-        return Reply::Accept;
-    }
-    reply
-}
-
-/// Whether the reply to a [`probe`] shows that the replica has never held a value under `stamp`.
-///
-/// A replica of release 0.5.0 can blame its disk for an offer that it has stored, so such a reply counts as a rejection
-/// only if a later probe confirms it. A row's highest stamp never falls below that of a value which a reader has seen.
-pub fn confirms_decline<V, R: Rules>(stamp: Stamp, reply: &Reply<V>) -> bool {
-    matches!(reply, Reply::Nack { seen } if *seen < stamp) || R::has_flaw(Flaw::DeclineUnconfirmed)
-}
-
-/// The call to send to a replica of release 0.5.0 instead of `call`; `None` if `call` is not a reservation. It must not
-/// carry a hold.
-pub fn probe_call<R: Rules>(call: &Call) -> Option<Call> {
-    let Effect::Reserves { .. } = Effect::of_call::<R>(call)? else {
-        return None;
-    };
-    let mut call = call.clone();
-    if let Call::Row { request, .. } = &mut call {
-        *request = probe();
-    } else if let Call::Key {
-        request: version::Request::Row(_, request),
-        ..
-    } = &mut call
-    {
-        *request = probe();
-    }
-    Some(call)
-}
-
-/// The reply to the reservation `call`, given the reply to its [`probe_call`].
-pub fn reply_from_probe<R: Rules>(call: &Call, mut call_reply: CallReply) -> CallReply {
-    if let Call::Row { key, request, .. } = call
-        && let CallReply::Row { reply, gate } = &mut call_reply
-    {
-        let is_object = Target::of_row(key).row.is_some();
-        *reply = probed_reply::<_, R>(request, reply.clone(), *gate, is_object);
-    } else if let Call::Key { request, .. } = call
-        && let version::Request::Row(_, request) = request
-        && let CallReply::Key { response, gate } = &mut call_reply
-        && let Response::Current { reply, .. } = response
-    {
-        *reply = probed_reply::<_, R>(request, reply.clone(), *gate, false);
-    }
-    call_reply
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::flaw::Sound;
-    use crate::register::{Cell, WriteKind};
-    use crate::row::{BucketId, Row, VersionedKey};
-    use crate::version::VersionId;
 
     fn stamp(time: u64) -> Stamp {
         Stamp::new(time, 1)
@@ -309,43 +229,5 @@ mod tests {
             assert_eq!(reservations.reserve::<Sound>(b"key", stamp(time), 100), Ok(()));
             assert_eq!(reservations.is_reserved(b"key", stamp(time)), is_reserved);
         }
-    }
-
-    #[test]
-    fn probe_of_an_object_applies_the_row_and_the_gate() {
-        let key = VersionedKey {
-            bucket: BucketId([7; 16]),
-            shard: 0,
-            key: b"key".to_vec(),
-        };
-        let cell = Cell::<Row> {
-            promised: stamp(5),
-            accepted: None,
-        };
-        let reply_to = |time, kind, gate| {
-            let call = Call::Row {
-                key: key.version(VersionId::Null).key,
-                gate: None,
-                request: Request::Prepare {
-                    ballot: stamp(time),
-                    purpose: Purpose::Reserve { kind, is_alone: false },
-                },
-            };
-            let Some(Call::Row { request, .. }) = probe_call::<Sound>(&call) else {
-                panic!("a reservation has a probe");
-            };
-            let served = cell.serve::<Sound>(Stamp::ZERO, &request);
-            assert_eq!(served.changed, None);
-            let reply = served.reply;
-            let CallReply::Row { reply, .. } = reply_from_probe::<Sound>(&call, CallReply::Row { reply, gate }) else {
-                panic!("the reply keeps its kind");
-            };
-            reply
-        };
-        assert_eq!(reply_to(6, WriteKind::Data, Gate::Open), Reply::Accept);
-        assert_eq!(reply_to(4, WriteKind::Data, Gate::Open), Reply::Nack { seen: stamp(5) });
-        assert_eq!(reply_to(6, WriteKind::Data, Gate::Closed), Reply::Gated);
-        assert_eq!(reply_to(6, WriteKind::Tombstone, Gate::Closed), Reply::Accept);
-        assert_eq!(reply_to(6, WriteKind::Tombstone, Gate::Enabled), Reply::Gated);
     }
 }

@@ -60,16 +60,6 @@ pub(super) fn claim() -> Claim {
             Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, 38_278, |world| {
                 once(world, corrupt_and_replaced)
             }),
-            Size::walk(
-                "W;R|W;R",
-                "once AB-, one corrupt row, A of 0.5.0",
-                1_500,
-                25_402,
-                |world| {
-                    once(world, corrupt_and_replaced);
-                    world.old_replicas = vec![0];
-                },
-            ),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],

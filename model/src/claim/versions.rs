@@ -28,7 +28,7 @@ const ORDERED: Setup = Setup {
     has_fast_clock: false,
     has_near_replicas: false,
     has_silent_replica: false,
-    has_old_replica: false,
+    hides_null_promise: false,
     legacy_replicas: 0,
     only: None,
 };
@@ -49,8 +49,8 @@ const SILENT: Setup = Setup {
     has_silent_replica: true,
     ..TIMEOUTS
 };
-const UPGRADING: Setup = Setup {
-    has_old_replica: true,
+const HIDDEN_PROMISE: Setup = Setup {
+    hides_null_promise: true,
     ..TIMEOUTS
 };
 const PURGES: Setup = Setup {
@@ -211,7 +211,6 @@ pub(super) fn v3() -> Claim {
             exhaustive("N|W", NEAR, 2, 2_614),
             walks("W;D0;R;W|INM;W", PURGES, 43_392),
             walks("W;L|M;L|W;R", SILENT, 28_870),
-            walks("W;L|N;DN|W;R", UPGRADING, 31_732),
             walks("W;L|W;L|INM;W", VIEWS, 54_447),
             walks("W;L|W;D2;R|M", SYNCS, 52_318),
             large(exhaustive("W|W", TIMEOUTS, 2, 26_163)),
@@ -224,7 +223,6 @@ pub(super) fn v3() -> Claim {
             mutant(Flaw::SilentRecipientIgnored, "W|W", TIMEOUTS, 9),
             mutant(Flaw::ResentRejectionCounts, "W|W", NEAR, 28),
             mutant(Flaw::ExposureLostWithView, "W|W", VIEWS, 3),
-            mutant(Flaw::ProbeAlwaysAgrees, "W|W", UPGRADING, 1),
         ],
     }
 }
@@ -272,8 +270,7 @@ pub(super) fn v4() -> Claim {
             mutant(Flaw::CurrentRowBelowVersion, "W|L;W", SKEWED, 11_235),
             mutant(Flaw::NullVersionListedOutsideWindow, "W;W;P", legacy(3, ORDERED), 0),
             mutant(Flaw::LongestSnapshotSetsBound, "W;W;L", short_scans, 0),
-            // A replica of 0.5.0 does not report the promise that would make a listing settle the null version.
-            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", UPGRADING, 636),
+            mutant(Flaw::NullActivatedAfterCurrentRowMoved, "CNM|W;L", HIDDEN_PROMISE, 636),
             mutant(Flaw::OvertakenNullNotFenced, "CNM|W;L;L", TIMEOUTS, 1_093),
             mutant(Flaw::SettledProposalActivated, "INM|FC;W;L", timeouts, 4_042),
         ],
@@ -356,17 +353,13 @@ pub(super) fn v6() -> Claim {
 pub(super) fn v7() -> Claim {
     let stale = |flaw, script, seed| mutant(Guarantee::Linearizable, flaw, script, GATES, seed);
     let unlocks = |flaw, script, seed| mutant(Guarantee::Locked, flaw, script, legacy(3, GATES), seed);
-    let upgrading = Setup {
-        has_gates: true,
-        ..UPGRADING
-    };
     Claim {
         name: "V7",
         sentence: "While versioning is being enabled, and coordinators use stale bucket states, a read that starts after \
                    an acknowledged write returns it or a later one, and a locked null version is never replaced. An \
                    unacknowledged unversioned write may become the oldest version at any later time, whatever its \
                    condition, but replaces no version that was written with versioning. An unversioned PUT that starts \
-                   after a versioned request has finished is stored nowhere, unless a node of 0.5.0 coordinates it.",
+                   after a versioned request has finished is stored nowhere, if it reserves its stamp.",
         source: "own",
         sizes: vec![
             exhaustive("V|R", GATES, 3, 4_249),
@@ -376,12 +369,12 @@ pub(super) fn v7() -> Claim {
             walks("VMN;Q|IMN;R|L", legacy(3, STALE), 35_529),
             walks("V|N|Z;KN;GN|R", legacy(3, STALE), 23_270),
             walks("R|V;Q|W;L", STALE, 17_745),
-            walks("V|W;R|N;L", legacy(3, upgrading), 17_484),
-            walks("V!;Q|Z;KN;GN|W;R", legacy(3, upgrading), 28_456),
+            walks("V|W;R|N;L", legacy(3, STALE), 17_484),
+            walks("V!;Q|Z;KN;GN|W;R", legacy(3, STALE), 28_456),
             violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
             walks("W;N;R;L|V|R", SUSPENDED, 19_907),
             walks("V|W;CM1;AN;L|R;DN", legacy(3, SUSPENDED), 57_497),
-            walks("V!|N!;R|L;R", legacy(3, upgrading), 18_426),
+            walks("V!|N!;R|L;R", legacy(3, STALE), 18_426),
             long_walks("V|N;R|W;D3;L", STALE, 1_026_223),
             long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 783_813),
         ],

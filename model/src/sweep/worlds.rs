@@ -406,7 +406,7 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
         has_fast_clock: settings.has(Setting::FastClock),
         has_near_replicas: true,
         has_silent_replica: false,
-        has_old_replica: false,
+        hides_null_promise: false,
         legacy_replicas: if is_legacy { 3 } else { 0 },
         only: None,
     };

@@ -63,7 +63,7 @@ pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 /// The newest link version. The version of a connection determines the messages that it can carry.
 pub const VERSION: u16 = 22;
 /// The oldest link version, which is the newest one of the previous release.
-pub const OLDEST_VERSION: u16 = 21;
+pub const OLDEST_VERSION: u16 = 22;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

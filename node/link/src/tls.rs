@@ -22,13 +22,13 @@ use rustls::{
 };
 
 use crate::identity::Identity;
-use crate::{OLDEST_VERSION, PeerId, VERSION};
+use crate::{PeerId, VERSION};
 
 /// The bytes that precede an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301).
-const LINK_PROTOCOLS: [(u16, &[u8]); 2] = [(VERSION, b"trellis/22"), (OLDEST_VERSION, b"trellis/21")];
+const LINK_PROTOCOLS: [(u16, &[u8]); 1] = [(VERSION, b"trellis/22")];
 
 /// The protocol of a machine that has an invitation and wants to join.
 const JOIN_PROTOCOL: &[u8] = b"trellis-join";

@@ -29,7 +29,7 @@ use crate::stamp::Stamp;
 pub struct Route {
     /// The coordinator's own replica, or one in its zone.
     pub near: Option<NodeId>,
-    /// The replicas that are disconnected or late. Their silence would leave the outcome of an offer unknown.
+    /// The replicas that are disconnected or slow. Their silence would leave the outcome of an offer unknown.
     pub silent: Vec<NodeId>,
 }
 
@@ -46,17 +46,50 @@ pub enum OnceOutcome {
     Unknown,
 }
 
-/// Whether the rejection of a value shows that the replica has never held it. `was_lost` is whether an earlier copy of
-/// the request may have arrived. That copy may have been accepted, read and replaced, so the driver must then report
-/// the rejection as [inconclusive](super::Input::Inconclusive).
-pub fn rejection_counts<R: Rules>(was_lost: bool) -> bool {
-    !was_lost || R::has_flaw(Flaw::ResentRejectionCounts)
+/// The kind of a replica's reply to a reservation or a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyKind {
+    /// The replica has agreed to the stamp, or has accepted the value.
+    Agreed,
+    /// A newer ballot, a hold, a gate or the replica's clock has rejected the request.
+    Rejected,
+    /// The replica has stopped before it changed the row, and has named the cause, such as a full disk or a corrupt row.
+    Declined,
+    /// The request has failed without a cause, which can happen after the row has changed.
+    Failed,
+}
+
+impl ReplyKind {
+    /// The kind of a row's reply; `None` if it does not belong to a write.
+    pub fn of<V>(reply: &Reply<V>) -> Option<ReplyKind> {
+        match reply {
+            Reply::Accept => Some(ReplyKind::Agreed),
+            Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => Some(ReplyKind::Rejected),
+            Reply::Row { .. } | Reply::Promise { .. } => None,
+        }
+    }
+
+    /// Whether the reply is an agreement, or proves that the replica has never held the value. The driver must report
+    /// any other reply as [inconclusive](super::Input::Inconclusive).
+    ///
+    /// `carried_value` is whether the request was the value and not a reservation. `was_lost` is whether an earlier copy
+    /// of the request may have arrived.
+    pub fn is_conclusive<R: Rules>(self, carried_value: bool, was_lost: bool) -> bool {
+        match self {
+            ReplyKind::Agreed => true,
+            // An earlier copy of a value may have been accepted, read and replaced. A reservation stores nothing.
+            ReplyKind::Rejected | ReplyKind::Declined => {
+                !(carried_value && was_lost) || R::has_flaw(Flaw::ResentRejectionCounts)
+            }
+            ReplyKind::Failed => false,
+        }
+    }
 }
 
 /// A client's unconditional PUT or DELETE in flight.
 ///
 /// The offer and its completion share one round, in which no replica is named twice. The driver must keep the earlier
-/// requests of that round outstanding, and apply [`rejection_counts`] to their replies.
+/// requests of that round outstanding, and apply [`ReplyKind::is_conclusive`] to their replies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Once<V, R> {
     sets: ReplicaSets,

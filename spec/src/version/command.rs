@@ -107,7 +107,7 @@ pub enum Input<P> {
     /// following ones.
     Declined(u32, NodeId),
     /// A replica will not agree to the request of this round, but may have applied it. This includes a rejection that
-    /// does not [count](crate::register::rejection_counts).
+    /// is not [conclusive](crate::register::ReplyKind::is_conclusive).
     Inconclusive(u32, NodeId),
     /// The near replica or the silent replicas have changed.
     Route(Route),

@@ -25,32 +25,11 @@ pub(crate) fn claim() -> Claim {
             Size::small("W|W", "once AB", 2_624, |world| once(world, "AB")),
             Size::small("W|R;W;R", "once AB, two replicas, resends", 10_446, two_replicas),
             Size::small("W|R;W;R", "once AB, C dead, resends", 14_926, one_dead),
-            Size::small(
-                "W|R;W;R",
-                "once AB, two replicas, false declines",
-                11_209,
-                old_second_replica,
-            ),
-            Size::large("W|R;W;R", "once AB, false declines", 751_818, false_declines),
-            Size::walk(
-                "W;R|W;R",
-                "once AB, false declines, one crash",
-                2_000,
-                32_590,
-                |world| {
-                    false_declines(world);
-                    world.disks = Disks::Grouped { crashes: 1 };
-                },
-            ),
             Size::small("W;R|W", "once AB", 114_344, |world| once(world, "AB")),
             Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 50_750, contended),
             Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 43_917, |world| {
                 contended(world);
                 world.silent = vec![2];
-            }),
-            Size::walk("W;R|W;R|DEL", "once AB-, A and C of 0.5.0", 2_000, 44_465, |world| {
-                contended(world);
-                world.old_replicas = vec![0, 2];
             }),
             Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 32_590, |world| {
                 contended(world);
@@ -86,10 +65,6 @@ pub(crate) fn claim() -> Claim {
                 Flaw::ResentRejectionCounts.guard(),
                 Flaw::ResentRejectionCounts,
                 Size::breadth_first("W|R;W;R", "once AB, two replicas, resends", two_replicas),
-            ),
-            Mutant::rule(
-                Flaw::DeclineUnconfirmed,
-                Size::breadth_first("W|R;W;R", "once AB, two replicas, false declines", old_second_replica),
             ),
             Mutant::rule(
                 Flaw::StrictWriteRetries,
@@ -138,20 +113,6 @@ fn one_dead(world: &mut World) {
     once(world, "AB");
     world.dead = vec![2];
     world.resend = Resend::Allowed;
-}
-
-/// Replica C runs release 0.5.0, and can report a full disk for an offer that it has stored.
-fn false_declines(world: &mut World) {
-    once(world, "AB");
-    world.old_replicas = vec![2];
-    world.resend = Resend::OrProbe;
-}
-
-/// As [`false_declines`], for replica B of two.
-fn old_second_replica(world: &mut World) {
-    two_replicas(world);
-    world.old_replicas = vec![1];
-    world.resend = Resend::OrProbe;
 }
 
 fn available(world: &mut World) {

@@ -15,7 +15,6 @@ pub const COVERED: &[(&str, &str)] = &[
     ("write-back-below-quorum", "confirm.quorum"),
     ("exposed-write-takes-effect-twice", "abandon.all_rejected"),
     ("resent-write-takes-effect-twice", "abandon.all_rejected"),
-    ("decline-unconfirmed", "abandon.all_rejected"),
     ("goes-back", "take.promise_kept"),
     ("write-ignores-promise", "take.promise_kept"),
     ("write-back-ignores-promise", "take.promise_kept"),

@@ -36,9 +36,6 @@ pub enum Resend {
     Never,
     /// A request can be served again.
     Allowed,
-    /// Like `Allowed`, but a replica of release 0.5.0 has replied to an offer that its disk is full, although it has
-    /// served it. It then receives a probe, and not the offer again.
-    OrProbe,
 }
 
 /// The faults that affect messages.

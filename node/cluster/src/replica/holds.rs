@@ -22,7 +22,7 @@ use super::Payload;
 use crate::common::limits::Limits;
 use crate::wire::{decode, encode};
 
-/// Ends the body of a write whose coordinator has reserved its stamp on some replica. Release 0.5.0 ignores that body.
+/// Ends the body of a write whose coordinator has reserved its stamp on some replica.
 pub const OFFER: &[u8] = b"offer";
 
 /// The body of an offer, or of a reservation that has a priority. Holds that are younger than `priority` let it pass.

@@ -30,7 +30,7 @@ pub enum HandshakeError {
     Malformed,
     /// The other side shares no link version with this node. It has proved that it owns this key, but not that it knows
     /// the cluster secret.
-    #[error("node {0:.16} runs a version of Trellis that is too old; upgrade that node to 0.5.0 or to this version")]
+    #[error("node {0:.16} runs a version of Trellis that is too old; upgrade that node to 0.6.0 or to this version")]
     TooOld(PeerId),
     /// The other side uses a different protocol version.
     #[error("protocol version differs: ours is {ours}, theirs {theirs}; run the same Trellis version on all nodes")]

@@ -91,8 +91,6 @@ struct State {
     /// The directions that drop all messages, and the time at which each was cut.
     cuts: BTreeMap<Path, Duration>,
     keychains: BTreeMap<PeerId, Arc<Keychain>>,
-    /// The newest link version of each node that has an older one than this release.
-    versions: BTreeMap<PeerId, u16>,
     bandwidth: Bandwidth,
     routers: Routers,
 }
@@ -116,7 +114,6 @@ impl SimulatedNetwork {
             lags: BTreeMap::new(),
             cuts: BTreeMap::new(),
             keychains: BTreeMap::new(),
-            versions: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
             routers: Routers::default(),
         }));
@@ -153,11 +150,6 @@ impl SimulatedNetwork {
                 .distances
                 .extend([((first, second), delay_min), ((second, first), delay_min)])
         });
-    }
-
-    /// Sets the link version that other nodes see on their connections to this one.
-    pub fn set_version(&self, node: PeerId, version: u16) {
-        self.state(|state| state.versions.insert(node, version));
     }
 
     /// Delays messages in one direction. Unlike a distance, a lag is not included in the round-trip time that nodes
@@ -314,9 +306,7 @@ impl Network for Endpoint {
     }
 
     fn version(&self, peer: PeerId) -> Option<u16> {
-        let version = self.network.state(|state| state.versions.get(&peer).copied());
-        let is_connected = self.network.is_connected(self.me, peer);
-        is_connected.then(|| version.unwrap_or(VERSION))
+        self.network.is_connected(self.me, peer).then_some(VERSION)
     }
 }
 

@@ -9,8 +9,8 @@ use super::*;
 use crate::joining;
 use crate::tls::{self, Credentials};
 
-/// The ALPN names of two older releases: one without ALPN, and one with link versions up to 20.
-const OLDER_RELEASES: [&[&str]; 2] = [&[], &["trellis/20", "trellis/7", "trellis-join"]];
+/// The ALPN names of two older releases: one without ALPN, and one with link versions up to 21.
+const OLDER_RELEASES: [&[&str]; 2] = [&[], &["trellis/21", "trellis/20", "trellis-join"]];
 
 fn protocols(names: &[&str]) -> Vec<Vec<u8>> {
     names.iter().map(|name| name.as_bytes().to_vec()).collect()
@@ -55,11 +55,11 @@ async fn connection_has_the_newest_version_that_both_nodes_support() {
 
         // The previous release offers these protocols.
         let mut config = Credentials::new(&Identity::generate()).dial(node.id());
-        config.alpn_protocols = protocols(&["trellis/21", "trellis-join"]);
+        config.alpn_protocols = protocols(&["trellis/22", "trellis/21", "trellis-join"]);
         let socket = TcpStream::connect(&node.address).await.unwrap();
         let connecting = TlsConnector::from(Arc::new(config)).connect(tls::server_name(), socket);
         let mut stream = connecting.await.unwrap();
-        assert_eq!(tls::link_version(stream.get_ref().1.alpn_protocol()), Some(21));
+        assert_eq!(tls::link_version(stream.get_ref().1.alpn_protocol()), Some(22));
         assert!(stream.read_u8().await.is_ok(), "the node must send its hello");
     })
     .await;

@@ -1,18 +1,15 @@
-//! Clients' writes, which are [`Once`](trellis_spec::register::Once) attempts: their routes, the rules of their driver,
-//! and replicas of release 0.5.0.
+//! Clients' writes, which are [`Once`](trellis_spec::register::Once) attempts: their routes, and the rules of their
+//! driver.
 //!
 //! Replicas keep no [reservations](trellis_spec::reservation) here. Those only delay requests, as this world's network
 //! already can. [`rows`](crate::worlds::rows) defines *column* and *slot*.
 
-use trellis_spec::layout::{Refusal, View};
-use trellis_spec::register::{Audience, Reply, Request, Route, WriteMode, rejection_counts};
-use trellis_spec::replica::Rejection;
-use trellis_spec::reservation::{confirms_decline, probe, probed_reply};
+use trellis_spec::layout::Refusal;
+use trellis_spec::register::{Audience, ReplyKind, Request, Route, WriteMode};
 
 use crate::operations::coordinator::{Call, CallReply, Coordinator, Move, SharedCoordinator};
 use crate::operations::script::Kind;
-use crate::operations::value::{Key, RowValue};
-use crate::worlds::rows::{Column, Resend, Slot, State, World};
+use crate::worlds::rows::{Slot, State, World};
 use crate::worlds::rules::MutantRules;
 
 impl World {
@@ -36,17 +33,6 @@ impl World {
         })
     }
 
-    /// The [probe](Resend::OrProbe) that an operation sends to a replica instead of its current request, if any.
-    pub(super) fn probe_after_decline(&self, state: &State, op: usize, column: usize) -> Option<Call> {
-        let has_declined = self.resend == Resend::OrProbe
-            && self.old_replicas.contains(&(column as u8))
-            && state.columns[column].slots[op] == Slot::Served;
-        let Some(Call::Row(key, Request::Write(_))) = &state.running(op)?.call else {
-            return None;
-        };
-        has_declined.then(|| Call::Row(*key, probe()))
-    }
-
     /// Passes the reply of a replica to an operation.
     pub(super) fn deliver_reply(&self, state: &mut State, (op, column): (usize, usize), reply: CallReply) {
         let Some(running) = state.running(op).filter(|_| self.route(op).is_some()) else {
@@ -54,15 +40,14 @@ impl World {
         };
         let is_offer = matches!(running.call, Some(Call::Row(_, Request::Write(_))));
         let is_resent = state.columns[column].slots[op] == Slot::Served;
-        let is_probed = self.probe_after_decline(state, op, column).is_some();
-        let is_conclusive = match is_probed {
-            true => matches!(&reply, CallReply::Row(reply) if confirms_decline::<_, MutantRules>(running.stamp, reply)),
-            false => !is_offer || rejection_counts::<MutantRules>(is_resent),
+        let kind = if let CallReply::Row(reply) = &reply {
+            ReplyKind::of(reply)
+        } else {
+            // This refusal also stands for a full disk and for a corrupt row. Any other changes the view.
+            (reply == CallReply::Refused(Refusal::Entering)).then_some(ReplyKind::Declined)
         };
-        let is_rejected = matches!(&reply, CallReply::Row(reply) if *reply != Reply::Accept);
-        // This refusal also stands for a full disk and for a corrupt row.
-        let is_declined = is_probed || reply == CallReply::Refused(Refusal::Entering);
-        if !is_declined && (is_conclusive || !is_rejected) {
+        let is_conclusive = kind.is_none_or(|kind| kind.is_conclusive::<MutantRules>(is_offer, is_resent));
+        if is_conclusive && kind != Some(ReplyKind::Declined) {
             return self.receive_reply(state, op, column, reply);
         }
         let round = running.round;
@@ -120,22 +105,5 @@ impl World {
         matches!(running.call, Some(Call::Row(_, Request::Write(_))))
             && awaited.peek().is_some()
             && awaited.all(|index| state.columns[index].dead)
-    }
-
-    /// Serves a request for one row. A replica of release 0.5.0 receives a probe instead of a reservation.
-    pub(super) fn serve_or_probe(
-        &self,
-        index: usize,
-        replica: &mut Column,
-        view: View,
-        key: Key,
-        request: &Request<RowValue>,
-    ) -> Result<Reply<RowValue>, Rejection> {
-        if request.reserved_kind().is_none() || !self.old_replicas.contains(&(index as u8)) {
-            return self.serve_row(index, replica, view, key, request);
-        }
-        let reply = self.serve_row(index, replica, view, key, &probe())?;
-        let gate = self.gate_of_row(replica, key).gate;
-        Ok(probed_reply::<_, MutantRules>(request, reply, gate, true))
     }
 }

@@ -31,7 +31,6 @@ impl World {
     pub(crate) fn serve_current_request(&self, state: &mut State, op: u8, column: u8) -> CallReply {
         let definite = self.definite_operations(state);
         let newest_returned = state.answered;
-        let probe = self.probe_after_decline(state, op.into(), column.into());
         let running = state
             .running_mut(op.into())
             .expect("only running operations are served");
@@ -40,8 +39,7 @@ impl World {
             running.watermark = newest_returned;
         }
         let (view, audience) = (running.view, running.audience);
-        let call = probe.or_else(|| running.call.clone());
-        let call = call.expect("an operation that is served has a request");
+        let call = running.call.clone().expect("an operation that is served has a request");
         if self.votes_unstored(op.into(), &state.columns[usize::from(column)], view) {
             return self.serve_unstored(column.into(), state.column(column.into()), view, call);
         }
@@ -67,8 +65,7 @@ impl World {
                 } else {
                     request
                 };
-                self.serve_or_probe(index, replica, view, *key, request)
-                    .map(CallReply::Row)
+                self.serve_row(index, replica, view, *key, request).map(CallReply::Row)
             }
             Call::Scan(from) => (self.fence_request(index, replica, view, &call))
                 .map(|()| CallReply::Scanned(self.scan(replica, *from))),

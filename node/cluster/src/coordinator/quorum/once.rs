@@ -1,7 +1,7 @@
 //! The part of driving a [`Once`](trellis_spec::register::Once) that rows and versioned keys share.
 //!
-//! The state machine may take a second stamp only if no replica has held its value. It relies on this module to tell a
-//! reply which proves that from one which does not.
+//! The state machine may take a second stamp only if no replica has held its value. This module supplies the facts
+//! from which [`ReplyKind::is_conclusive`] decides whether a reply proves that.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,15 +14,14 @@ use trellis_spec::gate::Gate;
 use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::{Audience, Reply, Request, Route, rejection_counts};
-use trellis_spec::reservation::{Effect, confirms_decline, probe_call, reply_from_probe};
+use trellis_spec::register::{Audience, Reply, ReplyKind, Request, Route};
+use trellis_spec::reservation::Effect;
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::Response;
 
 use super::driver::{Quorum, Timeout};
 use super::hold::deferred_id;
-use super::replies::RoundReply;
+use super::replies::{RoundReply, current_row_reply};
 use super::reservation::Reservation;
 use super::retry::{Contention, Retries};
 use crate::coordinator::Coordinator;
@@ -63,8 +62,6 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     /// The route that the state machine has.
     route: Route,
     retries: Retries,
-    /// The stamp under which the value was last sent.
-    offered: Stamp,
     /// The latest round under the current stamp, or zero.
     round: u32,
     /// Whether a replica has rejected that round because of a newer ballot.
@@ -96,7 +93,6 @@ impl<'a> OnceQuorum<'a> {
             members,
             route,
             retries: Retries::new(coordinator.env.clock.monotonic()),
-            offered: Stamp::ZERO,
             round: 0,
             is_preempted: false,
             has_reserved: false,
@@ -158,11 +154,7 @@ impl<'a> OnceQuorum<'a> {
             positions.filter_map(|(position, member)| audience.includes(position, member).then_some(member));
         let reserved_stamp = match Effect::of_call::<NodeRules>(&call) {
             Some(Effect::Reserves { stamp, .. }) => Some(stamp),
-            Some(Effect::Writes(stamp)) => {
-                self.offered = stamp;
-                None
-            }
-            Some(Effect::Raises(_)) | None => None,
+            Some(Effect::Writes(_) | Effect::Raises(_)) | None => None,
         };
         self.start_round(round, reserved_stamp.is_none());
         let body = self.has_reserved.then(|| offer_body(self.priority));
@@ -196,16 +188,9 @@ impl<'a> OnceQuorum<'a> {
 
     fn send_reservation(&mut self, member: NodeId, stamp: Stamp, call: Call) {
         self.has_reserved = true;
-        let node = self.quorum.place.node_of(member);
-        if self.coordinator.calls.can_reserve(node) {
-            self.add_reservation(member, stamp);
-            let body = self.priority.is_some().then(|| offer_body(self.priority));
-            return self.call(member, Outgoing::Call(call, body), |reply| reply);
-        }
-        let probe = probe_call::<NodeRules>(&call).expect("a reservation has a probe");
-        self.call(member, Outgoing::Call(probe, None), move |reply| {
-            reply_from_probe::<NodeRules>(&call, reply)
-        });
+        self.add_reservation(member, stamp);
+        let body = self.priority.is_some().then(|| offer_body(self.priority));
+        self.call(member, Outgoing::Call(call, body), None);
     }
 
     fn add_reservation(&mut self, member: NodeId, stamp: Stamp) {
@@ -229,24 +214,18 @@ impl<'a> OnceQuorum<'a> {
     fn send_value(&mut self, member: NodeId, value: Outgoing) {
         // The call takes over the reservation, so that it is also released if the call is dropped before it is served.
         let reservation = self.take_reservation(member);
-        self.call(member, value, move |reply| {
-            reservation.into_iter().for_each(Reservation::forget);
-            reply
-        });
+        self.call(member, value, reservation);
     }
 
-    fn call(
-        &mut self,
-        member: NodeId,
-        request: Outgoing,
-        on_reply: impl FnOnce(CallReply) -> CallReply + Send + 'static,
-    ) {
+    /// Sends a request of the current round. A reply ends `reservation`.
+    fn call(&mut self, member: NodeId, request: Outgoing, reservation: Option<Reservation>) {
         let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.round);
         let node = place.node_of(member);
         let awaited = (node != calls.me).then(|| calls.silence.await_reply(node, calls.env.clock.monotonic()));
         let finish = move |(reply, body): ReplyWithBody, was_lost| {
             awaited.into_iter().for_each(|awaited| awaited.record_reply());
-            let mut received = RoundReply::with_body(round, member, on_reply(reply), &body);
+            reservation.into_iter().for_each(Reservation::forget);
+            let mut received = RoundReply::with_body(round, member, reply, &body);
             received.was_lost = was_lost;
             received
         };
@@ -273,34 +252,8 @@ impl<'a> OnceQuorum<'a> {
         matching.next().is_some()
     }
 
-    /// Whether a replica of release 0.5.0 has blamed its disk for an offer, which it may have stored nonetheless.
-    fn needs_probe(&self, received: &RoundReply) -> bool {
-        received.blames_disk()
-            && received.is_confirmed.is_none()
-            && received.round == self.round
-            && self.quorum.tracker.is_proposal(self.round)
-            && !self.coordinator.calls.can_reserve(self.place().node_of(received.node))
-    }
-
-    /// Holds back a reply until the same replica has served `probe`. The request stays outstanding.
-    fn send_probe(&mut self, mut declined: RoundReply, probe: Call) {
-        let stamp = self.offered;
-        let coordinator = self.coordinator;
-        let pending = coordinator.call_member(self.place(), declined.node, Lane::Control, probe);
-        self.quorum.add_call(Box::pin(async move {
-            let (reply, _) = pending.await;
-            declined.is_confirmed = Some(decline_is_confirmed(stamp, &reply));
-            declined
-        }));
-    }
-
-    /// Waits for the next event. `row` returns the key that determines the write's shard, and `probe` the
-    /// [probe](trellis_spec::reservation::probe) of that row.
-    pub(in crate::coordinator) async fn next(
-        &mut self,
-        row: &(dyn Fn() -> RowKey + Sync),
-        probe: &(dyn Fn() -> Call + Sync),
-    ) -> OnceEvent {
+    /// Waits for the next event. `row` returns the key that determines the write's shard.
+    pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> OnceEvent {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return event;
@@ -308,7 +261,6 @@ impl<'a> OnceQuorum<'a> {
             match poll_fn(|context| self.quorum.poll_reply(context)).await {
                 Err(Timeout::Stragglers) => self.on_stragglers(),
                 Err(Timeout::Deadline) => return OnceEvent::Timeout(Timeout::Deadline),
-                Ok(received) if self.needs_probe(&received) => self.send_probe(received, probe()),
                 Ok(received) => {
                     let is_outstanding = self.take_outstanding(received.round, received.node);
                     if is_redirection(&received.reply)
@@ -330,19 +282,16 @@ impl<'a> OnceQuorum<'a> {
     fn on_reply(&mut self, received: RoundReply) -> OnceEvent {
         self.quorum.tracker.record(&received);
         let (round, member) = (received.round, received.node);
-        let vote = vote_in(&received.reply, self.coordinator);
-        self.is_preempted |= vote == Some(Vote::Preempted) && round == self.round;
-        match vote {
-            Some(Vote::Agreed) => OnceEvent::Reply(round, member, received.reply),
-            // An earlier copy of a value may have been accepted, read and replaced. A reservation stores nothing.
-            _ if self.quorum.tracker.is_proposal(round) && !rejection_counts::<NodeRules>(received.was_lost) => {
-                OnceEvent::Inconclusive(round, member)
-            }
-            Some(Vote::Preempted | Vote::Rejected) => OnceEvent::Reply(round, member, received.reply),
-            None if received.is_declined() && received.is_confirmed != Some(false) => {
-                OnceEvent::Declined(round, member)
-            }
-            None => OnceEvent::Inconclusive(round, member),
+        let is_nack = observe_nack(&received.reply, self.coordinator);
+        self.is_preempted |= is_nack && round == self.round;
+        let carried_value = self.quorum.tracker.is_proposal(round);
+        let kind = received.kind();
+        if !kind.is_conclusive::<NodeRules>(carried_value, received.was_lost) {
+            OnceEvent::Inconclusive(round, member)
+        } else if kind == ReplyKind::Declined {
+            OnceEvent::Declined(round, member)
+        } else {
+            OnceEvent::Reply(round, member, received.reply)
         }
     }
 
@@ -417,47 +366,15 @@ impl<'a> OnceQuorum<'a> {
     }
 }
 
-/// Whether the reply to a probe shows that the replica has never held a value under `stamp`.
-fn decline_is_confirmed(stamp: Stamp, call_reply: &CallReply) -> bool {
-    if let CallReply::Row { reply, .. } = call_reply {
-        return confirms_decline::<_, NodeRules>(stamp, reply);
-    }
-    matches!(
-        call_reply,
-        CallReply::Key { response: Response::Current { reply, .. }, .. } if confirms_decline::<_, NodeRules>(stamp, reply)
-    )
-}
-
-/// A replica's answer to a reservation or a value.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Vote {
-    Agreed,
-    /// It has a newer ballot, or a hold.
-    Preempted,
-    /// Its gate or its clock forbids the write.
-    Rejected,
-}
-
-/// The vote in a reply, if it has one. The coordinator's stamps advance past the one that the reply reports.
-fn vote_in(call_reply: &CallReply, coordinator: &Coordinator) -> Option<Vote> {
-    fn vote_of<V>(reply: &Reply<V>, coordinator: &Coordinator) -> Option<Vote> {
+/// Advances the coordinator's stamps past the one that a reply reports. Returns whether a newer ballot or a hold has
+/// rejected the request.
+fn observe_nack(call_reply: &CallReply, coordinator: &Coordinator) -> bool {
+    fn observe<V>(reply: &Reply<V>, coordinator: &Coordinator) -> bool {
         coordinator.observe(reply);
-        match reply {
-            Reply::Accept => Some(Vote::Agreed),
-            Reply::Nack { .. } => Some(Vote::Preempted),
-            Reply::Gated | Reply::TooFarAhead => Some(Vote::Rejected),
-            Reply::Row { .. } | Reply::Promise { .. } => None,
-        }
+        matches!(reply, Reply::Nack { .. })
     }
     if let CallReply::Row { reply, .. } = call_reply {
-        return vote_of(reply, coordinator);
+        return observe(reply, coordinator);
     }
-    let CallReply::Key {
-        response: Response::Current { reply, .. },
-        ..
-    } = call_reply
-    else {
-        return None;
-    };
-    vote_of(reply, coordinator)
+    current_row_reply(call_reply).is_some_and(|reply| observe(reply, coordinator))
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use trellis_spec::gate::Gate;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
-use trellis_spec::register::{Purpose, Reply, Request};
-use trellis_spec::row::Row;
-use trellis_spec::version::{self, Response};
+use trellis_spec::register::{Purpose, Reply, ReplyKind, Request};
+use trellis_spec::row::{Object, Row};
+use trellis_spec::version::{self, Response, Version};
 use trellis_storage::StorageFault;
 
 use super::misses::ack_of;
@@ -33,8 +33,6 @@ pub struct RoundReply {
     is_corrupt: bool,
     /// Whether an earlier copy of the request may have been served. Only a client's unconditional write sets it.
     pub(super) was_lost: bool,
-    /// Whether a probe has confirmed that the replica has not stored the value. `None` if none was sent.
-    pub(super) is_confirmed: Option<bool>,
     /// The vote that a full replica has not stored, if the attempt may count it.
     pub(super) unstored: Option<Box<Reply<Row>>>,
 }
@@ -48,7 +46,6 @@ impl RoundReply {
             fault,
             is_corrupt: false,
             was_lost: false,
-            is_confirmed: None,
             unstored: None,
         }
     }
@@ -61,16 +58,21 @@ impl RoundReply {
         }
     }
 
-    /// Whether the replica has stopped before it changed anything. A failure without a cause can follow the change, for
-    /// example if the flush has failed.
-    pub(super) fn is_declined(&self) -> bool {
+    /// The kind of a reply to a reservation or a value.
+    pub(super) fn kind(&self) -> ReplyKind {
         let has_cause = self.fault.is_some() || self.is_corrupt;
-        self.reply == CallReply::Full || is_redirection(&self.reply) || (self.reply == CallReply::Failed && has_cause)
-    }
-
-    /// Whether the replica has reported that its disk is full or cannot be written.
-    pub(super) fn blames_disk(&self) -> bool {
-        self.reply == CallReply::Full || self.fault.is_some_and(|fault| fault != StorageFault::Overloaded)
+        let kind = if let CallReply::Row { reply, .. } = &self.reply {
+            ReplyKind::of(reply)
+        } else if let Some(reply) = current_row_reply(&self.reply) {
+            ReplyKind::of(reply)
+        } else {
+            // A failure without a cause can follow the change, for example if the flush has failed.
+            let is_declined = self.reply == CallReply::Full
+                || is_redirection(&self.reply)
+                || (self.reply == CallReply::Failed && has_cause);
+            is_declined.then_some(ReplyKind::Declined)
+        };
+        kind.unwrap_or(ReplyKind::Failed)
     }
 }
 
@@ -268,6 +270,17 @@ impl ReplyTracker {
     pub(super) fn is_quorum_impossible_without(&self, sets: &ReplicaSets, is_offline: impl Fn(NodeId) -> bool) -> bool {
         let is_excluded = |node| self.rejecting.contains(&node) || is_offline(node);
         sets.lacks_quorum_without(is_excluded)
+    }
+}
+
+/// The reply of a versioned key's current row, if the call has one.
+pub(super) fn current_row_reply(call_reply: &CallReply) -> Option<&Reply<Version<Object>>> {
+    let CallReply::Key { response, .. } = call_reply else {
+        return None;
+    };
+    match response {
+        Response::Current { reply, .. } => Some(reply),
+        Response::Version { .. } | Response::Scan(_) => None,
     }
 }
 

@@ -8,9 +8,6 @@ use trellis_spec::stamp::Stamp;
 
 use super::calls::Calls;
 
-/// The link version that introduced reservations.
-const SINCE_RESERVATIONS: u16 = 22;
-
 /// A stamp that a replica was asked to reserve. It is released when this is dropped.
 pub(super) struct Reservation {
     /// The replica's ID in the quorum.
@@ -19,14 +16,6 @@ pub(super) struct Reservation {
     stamp: Stamp,
     /// `None` once no release is needed.
     calls: Option<Calls>,
-}
-
-impl Calls {
-    /// Whether a node is known to serve reservations. Any other node is sent a probe.
-    pub(super) fn can_reserve(&self, node: NodeId) -> bool {
-        let version = || self.network.version(self.peer_of(node)?);
-        node == self.me || version().is_some_and(|version| version >= SINCE_RESERVATIONS)
-    }
 }
 
 impl Reservation {
@@ -57,9 +46,7 @@ impl Drop for Reservation {
         let spawner = calls.env.spawner.clone();
         let timeout = Duration::from_millis(calls.replica.limits.request_deadline_ms);
         let send_release = async move {
-            if calls.can_reserve(node) {
-                calls.query::<()>(node, UNRESERVE, &stamp, timeout).await;
-            }
+            calls.query::<()>(node, UNRESERVE, &stamp, timeout).await;
         };
         spawner.spawn("release a reservation", Box::pin(send_release));
     }

@@ -56,7 +56,7 @@ impl Coordinator {
         }
         let is_near = |member: &NodeId| {
             let node = place.node_of(*member);
-            !silent.contains(member) && self.calls.is_in_own_zone(node) && self.calls.can_reserve(node)
+            !silent.contains(member) && self.calls.is_in_own_zone(node)
         };
         let own = members().find(|member| place.node_of(*member) == self.me());
         let near = own.or_else(|| members().find(is_near));

@@ -4,7 +4,6 @@ use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Content, Input, Once, OnceOutcome, OpId, RoundRequest, Step};
-use trellis_spec::reservation::probe;
 use trellis_spec::row::Row;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::upload::renews_claim;
@@ -113,7 +112,7 @@ impl Coordinator {
                 Step::Wait => None,
             };
             let Some(seen) = seen else {
-                input = input_of(quorum.next(&|| row.key.clone(), &|| call_of(probe())).await);
+                input = input_of(quorum.next(&|| row.key.clone()).await);
                 continue;
             };
             let Some(above) = Box::pin(quorum.prepare_retry(stamp, seen, until_us)).await else {

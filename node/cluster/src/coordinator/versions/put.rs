@@ -4,10 +4,9 @@
 use trellis_env::boxed;
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::reservation::probe;
 use trellis_spec::row::Object;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Input, Request, RowId, Step};
+use trellis_spec::version::{Input, RowId, Step};
 
 use super::{KeyCommand, KeyOperation, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
 use crate::coordinator::Coordinator;
@@ -36,7 +35,6 @@ impl Coordinator {
             request,
         };
         let current_row = || target.key.row(RowId::Current).key;
-        let current_row_probe = || call_of(Request::Row(RowId::Current, probe()));
         let mut stamp = Stamp::ZERO;
         let mut step = Step::NeedStamp {
             above: stamp,
@@ -78,7 +76,7 @@ impl Coordinator {
                     quorum.send(round, audience, call_of(request));
                     Step::Wait
                 }
-                Step::Wait => operation.on(input_of(quorum.next(&current_row, &current_row_probe).await)),
+                Step::Wait => operation.on(input_of(quorum.next(&current_row).await)),
             };
         };
         let gate = quorum.gate();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_cluster::{ClusterError, Reason, Target};
-use trellis_link::OLDEST_VERSION;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
@@ -105,7 +104,7 @@ fn write_of_a_version_names_the_cause() {
 }
 
 #[test]
-fn write_that_one_replica_stored_still_has_an_unknown_outcome() {
+fn write_names_the_cause_and_stores_nothing_if_a_majority_is_read_only() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         cluster.remount_read_only(&simulation, 2).await;
@@ -116,18 +115,6 @@ fn write_that_one_replica_stored_still_has_an_unknown_outcome() {
             cluster.object_rows(2).is_empty(),
             "a write without a quorum is not stored"
         );
-
-        // A probe does not check the disk, so the gateway sends its value to all replicas.
-        for node_index in 0..2 {
-            (cluster.world.network).set_version(cluster.peer_id(node_index), OLDEST_VERSION);
-        }
-        assert_eq!(
-            cluster.put(GATEWAY, "key", &SMALL).await,
-            Err(StoreError::OutcomeUnknown)
-        );
-        // Neither of these requests proposes a new value.
-        assert_names_cause(cluster.get(2, "key").await);
-        assert_names_cause(cluster.put_if(2, "other", &SMALL, if_absent()).await);
     });
 }
 

@@ -5,7 +5,6 @@
 mod availability;
 mod effects;
 mod round_trips;
-mod upgrade;
 
 use std::ops::Bound;
 use std::time::Duration;
