@@ -48,13 +48,13 @@ pub struct Calls {
 impl Calls {
     pub fn new(env: Env, limits: &Limits, replica: Arc<Replica>, network: Arc<dyn Network>) -> Self {
         Calls {
+            silence: Arc::new(Silence::new(env.clone())),
             env,
             me: replica.layouts().now().peer.me,
             replica,
             network,
             known_nodes: Arc::default(),
             deferred: Arc::default(),
-            silence: Arc::default(),
             resend_delay: Duration::from_millis(limits.resend_delay_ms),
             deadline: Duration::from_millis(limits.request_deadline_ms),
         }

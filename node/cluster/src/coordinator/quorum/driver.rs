@@ -379,7 +379,7 @@ impl<'a> Quorum<'a> {
 
     /// If the round can no longer reach a quorum, the attempt ends instead of waiting for stragglers again.
     fn poll_stragglers(&mut self, context: &mut Context<'_>) -> Poll<Timeout> {
-        let start = || self.coordinator.straggler_timer(&self.place);
+        let start = || self.coordinator.quorum_timer(&self.place);
         ready!(self.stragglers.get_or_insert_with(start).as_mut().poll(context));
         self.stragglers = None;
         let cannot_succeed = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);

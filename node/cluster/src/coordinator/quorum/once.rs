@@ -62,18 +62,26 @@ pub(in crate::coordinator) struct OnceQuorum<'a> {
     /// The route that the state machine has.
     route: Route,
     retries: Retries,
-    /// The latest round under the current stamp, or zero.
+    /// The write's position among the holds of its key, once it has been rejected.
+    priority: Option<HoldId>,
+    attempt: StampAttempt,
+}
+
+/// The state of a write under one stamp. Dropping it releases the reservations.
+#[derive(Default)]
+struct StampAttempt {
+    /// The latest round, or zero.
     round: u32,
     /// Whether a replica has rejected that round because of a newer ballot.
     is_preempted: bool,
-    /// Whether any replica was asked to reserve the current stamp.
+    /// Whether any replica was asked to reserve the stamp.
     has_reserved: bool,
-    /// The write's position among the holds of its key, once it has been rejected.
-    priority: Option<HoldId>,
-    /// This node's reservation of the current stamp, until it is sent the value.
+    /// This node's reservation, until it is sent the value.
     own_reservation: Option<Reservation>,
     /// The same for the other members.
     reservations: Vec<Reservation>,
+    /// The reservations of this round that have not been sent, because their members are silent.
+    postponed: Vec<(NodeId, Stamp, Call)>,
     /// The round and the member of each request whose outcome the state machine has not received. It receives only one.
     outstanding: Vec<(u32, NodeId)>,
     /// The events that the last straggler timeout has produced.
@@ -93,14 +101,8 @@ impl<'a> OnceQuorum<'a> {
             members,
             route,
             retries: Retries::new(coordinator.env.clock.monotonic()),
-            round: 0,
-            is_preempted: false,
-            has_reserved: false,
             priority: None,
-            own_reservation: None,
-            reservations: Vec::new(),
-            outstanding: Vec::new(),
-            events: VecDeque::new(),
+            attempt: StampAttempt::default(),
         }
     }
 
@@ -141,7 +143,7 @@ impl<'a> OnceQuorum<'a> {
         let gate_key = row.gate.map(Vec::as_slice);
         let (reply, _) = (self.coordinator.replica).try_serve_row(context, row.key, gate_key, request)?;
         self.start_round(round, false);
-        self.has_reserved = true;
+        self.attempt.has_reserved = true;
         self.add_reservation(me, stamp);
         Some(reply)
     }
@@ -157,7 +159,7 @@ impl<'a> OnceQuorum<'a> {
             Some(Effect::Writes(_) | Effect::Raises(_)) | None => None,
         };
         self.start_round(round, reserved_stamp.is_none());
-        let body = self.has_reserved.then(|| offer_body(self.priority));
+        let body = self.attempt.has_reserved.then(|| offer_body(self.priority));
         let (place, calls) = (&self.quorum.place, &self.coordinator.calls);
         let is_remote = !calls.is_excluded() && recipients.clone().all(|member| member != calls.me);
         if reserved_stamp.is_none() && is_remote && place.route.is_none() {
@@ -170,6 +172,10 @@ impl<'a> OnceQuorum<'a> {
             let copies = std::iter::repeat_n(call, recipients.clone().count());
             for (member, call) in recipients.zip(copies) {
                 match reserved_stamp {
+                    // A slow disk agrees quickly, because a reservation needs no flush. The write would then depend on it.
+                    Some(stamp) if self.route.silent.contains(&member) => {
+                        self.attempt.postponed.push((member, stamp, call));
+                    }
                     Some(stamp) => self.send_reservation(member, stamp, call),
                     None => self.send_value(member, Outgoing::Call(call, body.clone())),
                 }
@@ -180,17 +186,25 @@ impl<'a> OnceQuorum<'a> {
 
     /// The offer and its completion are one round, and so one proposal for the tracker.
     fn start_round(&mut self, round: u32, is_proposal: bool) {
-        if std::mem::replace(&mut self.round, round) != round {
+        if std::mem::replace(&mut self.attempt.round, round) != round {
             self.quorum.start_round(round, is_proposal);
-            self.is_preempted = false;
+            self.attempt.is_preempted = false;
+            self.attempt.postponed.clear();
         }
     }
 
     fn send_reservation(&mut self, member: NodeId, stamp: Stamp, call: Call) {
-        self.has_reserved = true;
+        self.attempt.has_reserved = true;
         self.add_reservation(member, stamp);
         let body = self.priority.is_some().then(|| offer_body(self.priority));
         self.call(member, Outgoing::Call(call, body), None);
+    }
+
+    /// Sends the reservations of the silent members, because the others may not be a quorum.
+    fn send_postponed(&mut self) {
+        for (member, stamp, call) in std::mem::take(&mut self.attempt.postponed) {
+            self.send_reservation(member, stamp, call);
+        }
     }
 
     fn add_reservation(&mut self, member: NodeId, stamp: Stamp) {
@@ -198,17 +212,21 @@ impl<'a> OnceQuorum<'a> {
         let earlier = self.take_reservation(member);
         let reservation = earlier.unwrap_or_else(|| Reservation::new(&self.coordinator.calls, member, node, stamp));
         match member == self.coordinator.me() {
-            true => self.own_reservation = Some(reservation),
-            false => self.reservations.push(reservation),
+            true => self.attempt.own_reservation = Some(reservation),
+            false => self.attempt.reservations.push(reservation),
         }
     }
 
     fn take_reservation(&mut self, member: NodeId) -> Option<Reservation> {
         if member == self.coordinator.me() {
-            return self.own_reservation.take();
+            return self.attempt.own_reservation.take();
         }
-        let position = self.reservations.iter().position(|other| other.member == member)?;
-        Some(self.reservations.swap_remove(position))
+        let position = self
+            .attempt
+            .reservations
+            .iter()
+            .position(|other| other.member == member)?;
+        Some(self.attempt.reservations.swap_remove(position))
     }
 
     fn send_value(&mut self, member: NodeId, value: Outgoing) {
@@ -219,14 +237,15 @@ impl<'a> OnceQuorum<'a> {
 
     /// Sends a request of the current round. A reply ends `reservation`.
     fn call(&mut self, member: NodeId, request: Outgoing, reservation: Option<Reservation>) {
-        let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.round);
+        let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.attempt.round);
         let node = place.node_of(member);
-        let awaited = (node != calls.me).then(|| calls.silence.await_reply(node, calls.env.clock.monotonic()));
+        let awaited = calls.silence.await_reply(node);
+        let carries_value = self.quorum.tracker.is_proposal(round);
         let finish = move |(reply, body): ReplyWithBody, was_lost| {
-            awaited.into_iter().for_each(|awaited| awaited.record_reply());
             reservation.into_iter().for_each(Reservation::forget);
             let mut received = RoundReply::with_body(round, member, reply, &body);
             received.was_lost = was_lost;
+            awaited.record_reply(carries_value && received.kind() == ReplyKind::Agreed);
             received
         };
         let mut call = match request {
@@ -243,19 +262,22 @@ impl<'a> OnceQuorum<'a> {
             call = Box::pin(std::future::ready(received));
         }
         self.quorum.add_call(call);
-        self.outstanding.push((round, member));
+        self.attempt.outstanding.push((round, member));
     }
 
     /// Stops waiting for a request, and returns whether it was outstanding.
     fn take_outstanding(&mut self, round: u32, member: NodeId) -> bool {
-        let mut matching = self.outstanding.extract_if(.., |request| *request == (round, member));
+        let mut matching = self
+            .attempt
+            .outstanding
+            .extract_if(.., |request| *request == (round, member));
         matching.next().is_some()
     }
 
     /// Waits for the next event. `row` returns the key that determines the write's shard.
     pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> OnceEvent {
         loop {
-            if let Some(event) = self.events.pop_front() {
+            if let Some(event) = self.attempt.events.pop_front() {
                 return event;
             }
             match poll_fn(|context| self.quorum.poll_reply(context)).await {
@@ -267,6 +289,7 @@ impl<'a> OnceQuorum<'a> {
                         && let Some(place) = self.coordinator.redirect(self.place(), &row(), &received.reply).await
                     {
                         self.members = place.sets.members();
+                        self.attempt.postponed.clear();
                         return OnceEvent::View(self.quorum.move_to(place));
                     }
                     // A replica that was reported as inconclusive can still reply. Only the tracker needs that reply.
@@ -283,9 +306,12 @@ impl<'a> OnceQuorum<'a> {
         self.quorum.tracker.record(&received);
         let (round, member) = (received.round, received.node);
         let is_nack = observe_nack(&received.reply, self.coordinator);
-        self.is_preempted |= is_nack && round == self.round;
+        self.attempt.is_preempted |= is_nack && round == self.attempt.round;
         let carried_value = self.quorum.tracker.is_proposal(round);
         let kind = received.kind();
+        if kind != ReplyKind::Agreed && !is_nack {
+            self.send_postponed();
+        }
         if !kind.is_conclusive::<NodeRules>(carried_value, received.was_lost) {
             OnceEvent::Inconclusive(round, member)
         } else if kind == ReplyKind::Declined {
@@ -296,21 +322,23 @@ impl<'a> OnceQuorum<'a> {
     }
 
     fn on_stragglers(&mut self) {
+        self.send_postponed();
         let route = self.refresh_route();
-        self.events.extend(route.map(OnceEvent::Route));
+        self.attempt.events.extend(route.map(OnceEvent::Route));
         // A write that has lost a race, and waits for a node that has failed since, would keep its reservation until
         // it expires, and so delay all writers of the key.
-        if self.is_preempted && self.quorum.tracker.is_proposal(self.round) {
+        if self.attempt.is_preempted && self.quorum.tracker.is_proposal(self.attempt.round) {
             let place = &self.quorum.place;
             let is_offline =
                 |member| self.route.silent.contains(&member) && !self.coordinator.is_connected(place.node_of(member));
-            let abandoned = self
-                .outstanding
-                .extract_if(.., |(round, member)| *round == self.round && is_offline(*member));
-            self.events
+            let abandoned = self.attempt.outstanding.extract_if(.., |(round, member)| {
+                *round == self.attempt.round && is_offline(*member)
+            });
+            self.attempt
+                .events
                 .extend(abandoned.map(|(round, member)| OnceEvent::Inconclusive(round, member)));
         }
-        self.events.push_back(OnceEvent::Timeout(Timeout::Stragglers));
+        self.attempt.events.push_back(OnceEvent::Timeout(Timeout::Stragglers));
     }
 
     /// Gives up `stamp`, which has lost to `seen`, and backs off. Returns the stamp that the next one must exceed, or
@@ -322,11 +350,8 @@ impl<'a> OnceQuorum<'a> {
         until_us: u64,
     ) -> Option<Stamp> {
         self.quorum.restart();
-        self.own_reservation = None;
-        self.reservations.clear();
-        self.outstanding.clear();
-        self.events.clear();
-        (self.round, self.has_reserved) = (0, false);
+        // Dropping the reservations releases them, so that other writers do not wait during the backoff.
+        self.attempt = StampAttempt::default();
         let (coordinator, started) = (self.coordinator, self.retries.started);
         // Holds reject the write instead of queueing it, so a stream of them would starve it without a priority.
         self.priority

@@ -1,12 +1,16 @@
 //! Chooses the [`Route`] of a write: the replica that reserves its stamp, and those that get no offer.
 //!
 //! A write that loses a race can start again only once every recipient has rejected it, so it must not be offered to a
-//! node that has failed. The link takes seconds to detect a node that has lost its power or its network. Until then,
-//! that node is *late*: it has replied to no write for longer than a straggler.
+//! node that has failed or is slow. A node's *delay* is the time that it currently needs to store a value. It is *slow*
+//! if its delay is far above that of the fastest quorum.
+//!
+//! Slow nodes receive each value after its first acceptance, so their delays stay current without further messages.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_env::{Boxed, Env};
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Route;
@@ -14,65 +18,161 @@ use trellis_spec::register::Route;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 
-/// The peers that owe a reply to a write, each with the monotonic time of the first request since its last reply.
-#[derive(Default)]
-pub(super) struct Silence(Mutex<Vec<(NodeId, Duration)>>);
+/// The response times of the nodes to this node's writes.
+pub(super) struct Silence {
+    env: Env,
+    nodes: Mutex<BTreeMap<NodeId, Responsiveness>>,
+}
 
-/// A request whose reply shows that its peer is responsive.
-pub(super) struct AwaitedReply(Arc<Silence>, NodeId);
+/// The monotonic time at which a request was sent, and its number.
+type Sent = (Duration, u64);
+
+#[derive(Default)]
+struct Responsiveness {
+    /// The time that the latest accepted value took, or that of a slower request since.
+    latency: Duration,
+    /// The unanswered requests that were sent after that value.
+    outstanding: BTreeSet<Sent>,
+    requests: u64,
+}
+
+/// A request that is timed until this is dropped.
+pub(super) struct AwaitedReply {
+    silence: Arc<Silence>,
+    node: NodeId,
+    sent: Sent,
+    is_stored: bool,
+}
 
 impl Silence {
-    pub(super) fn await_reply(self: &Arc<Self>, node: NodeId, now: Duration) -> AwaitedReply {
-        let mut peers = self.0.lock();
-        if peers.iter().all(|(peer, _)| *peer != node) {
-            peers.push((node, now));
-        }
-        AwaitedReply(self.clone(), node)
+    pub(super) fn new(env: Env) -> Self {
+        let nodes = Mutex::default();
+        Silence { env, nodes }
     }
 
-    fn since(&self, node: NodeId) -> Option<Duration> {
-        let peers = self.0.lock();
-        peers.iter().find(|(peer, _)| *peer == node).map(|(_, since)| *since)
+    pub(super) fn await_reply(self: &Arc<Self>, node: NodeId) -> AwaitedReply {
+        let mut nodes = self.nodes.lock();
+        let responsiveness = nodes.entry(node).or_default();
+        responsiveness.requests += 1;
+        let sent = (self.env.clock.monotonic(), responsiveness.requests);
+        responsiveness.outstanding.insert(sent);
+        AwaitedReply {
+            silence: self.clone(),
+            node,
+            sent,
+            is_stored: false,
+        }
+    }
+
+    /// A node's latency, or the age of its oldest unanswered request if that is higher.
+    fn delay_of(&self, node: NodeId) -> Duration {
+        let nodes = self.nodes.lock();
+        let Some(Responsiveness {
+            latency, outstanding, ..
+        }) = nodes.get(&node)
+        else {
+            return Duration::ZERO;
+        };
+        let age = outstanding.first().map(|sent| self.age_of(*sent));
+        age.unwrap_or_default().max(*latency)
+    }
+
+    fn age_of(&self, (sent_at, _): Sent) -> Duration {
+        self.env.clock.monotonic().saturating_sub(sent_at)
     }
 }
 
 impl AwaitedReply {
-    pub(super) fn record_reply(self) {
-        let AwaitedReply(silence, node) = self;
-        silence.0.lock().retain(|(peer, _)| *peer != node);
+    /// Records the reply. `is_stored` is whether the node has accepted a value, and so has flushed its disk.
+    pub(super) fn record_reply(mut self, is_stored: bool) {
+        self.is_stored = is_stored;
+    }
+}
+
+impl Drop for AwaitedReply {
+    fn drop(&mut self) {
+        let mut nodes = self.silence.nodes.lock();
+        let responsiveness = nodes.entry(self.node).or_default();
+        if !responsiveness.outstanding.remove(&self.sent) {
+            // The node has stored a later value, which is newer evidence.
+            return;
+        }
+        let elapsed = self.silence.age_of(self.sent);
+        if self.is_stored {
+            responsiveness.latency = elapsed;
+            // The link and the disk work, so earlier requests can only be waiting for other operations on their keys.
+            while responsiveness.outstanding.first().is_some_and(|sent| *sent < self.sent) {
+                responsiveness.outstanding.pop_first();
+            }
+        } else {
+            // A rejection, a reservation or an abandoned request needs no flush, so its time is only a lower bound.
+            responsiveness.latency = responsiveness.latency.max(elapsed);
+        }
     }
 }
 
 impl Coordinator {
     /// The route of a write to this place.
     pub(super) fn route_of_write(&self, place: &Place) -> Route {
-        let members = || place.sets.iter().flat_map(|set| set.nodes()).copied();
-        let mut silent: Vec<NodeId> = members()
-            .filter(|member| self.is_silent(place.node_of(*member)))
-            .collect();
-        // A late replica may only be delaying writes for a reservation. It gets an offer if there is no other quorum.
-        if !place.sets.has_quorum(|member| !silent.contains(&member)) {
-            silent.retain(|member| !self.is_connected(place.node_of(*member)));
-        }
-        let is_near = |member: &NodeId| {
-            let node = place.node_of(*member);
-            !silent.contains(member) && self.calls.is_in_own_zone(node)
-        };
-        let own = members().find(|member| place.node_of(*member) == self.me());
-        let near = own.or_else(|| members().find(is_near));
+        let silent = self.slow_members(place, |node| self.write_delay(node));
+        let own = members(place).find(|member| place.node_of(*member) == self.me());
+        let is_near = |member: &NodeId| !silent.contains(member) && self.calls.is_in_own_zone(place.node_of(*member));
+        let near = own.or_else(|| members(place).find(is_near));
         Route { near, silent }
     }
 
-    /// Whether a node is disconnected or late.
-    fn is_silent(&self, node: NodeId) -> bool {
-        if node == self.me() {
-            return false;
-        }
-        let Some(round_trip) = self.round_trip_to(node) else {
-            return true;
-        };
-        let limit = Duration::from_millis(self.limits.straggler_timeout_ms).max(round_trip * 2);
-        let since = self.calls.silence.since(node);
-        since.is_some_and(|since| self.env.clock.monotonic() > since + limit)
+    /// Like [`Self::straggler_timer`], for an operation that needs only a quorum. A replica whose round trip is far
+    /// longer than that of a quorum does not extend it.
+    pub(in crate::coordinator) fn quorum_timer(&self, place: &Place) -> Boxed<'static, ()> {
+        let slow = self.slow_members(place, |node| self.distance_to(node));
+        let awaited = members(place).filter(|member| !slow.contains(member));
+        let farthest = awaited
+            .filter_map(|member| self.distance_to(place.node_of(member)))
+            .max();
+        self.env.clock.sleep(self.straggler_limit(farthest.unwrap_or_default()))
     }
+
+    /// The members that are disconnected, or whose delays are far above that of the fastest quorum. `delay_of` returns
+    /// `None` for a disconnected node. The other members form a quorum if the connected ones do.
+    fn slow_members(&self, place: &Place, delay_of: impl Fn(NodeId) -> Option<Duration>) -> Vec<NodeId> {
+        let delay_of = |member| delay_of(place.node_of(member));
+        let timeout = self.straggler_limit(Duration::ZERO);
+        // This saves an allocation on the path of every request.
+        if members(place).all(|member| delay_of(member).is_some_and(|delay| delay <= timeout)) {
+            return Vec::new();
+        }
+        let delays: BTreeMap<NodeId, Duration> = members(place)
+            .filter_map(|member| Some((member, delay_of(member)?)))
+            .collect();
+        let is_within = |member, limit| delays.get(&member).is_some_and(|delay| *delay <= limit);
+        let has_quorum_within = |limit: &Duration| place.sets.has_quorum(|member| is_within(member, *limit));
+        let quorum_delay = delays.values().copied().filter(has_quorum_within).min();
+        let limit = quorum_delay.map_or(Duration::MAX, |delay| self.straggler_limit(delay));
+        members(place).filter(|member| !is_within(*member, limit)).collect()
+    }
+
+    /// The time after which a replica is a straggler, if others need `delay`.
+    fn straggler_limit(&self, delay: Duration) -> Duration {
+        Duration::from_millis(self.limits.straggler_timeout_ms).max(delay * 2)
+    }
+
+    /// The round-trip time to a node; `None` if it is disconnected.
+    fn distance_to(&self, node: NodeId) -> Option<Duration> {
+        if node == self.me() {
+            return Some(Duration::ZERO);
+        }
+        self.round_trip_to(node)
+    }
+
+    /// The time that a node needs to store a value; `None` if it is disconnected.
+    fn write_delay(&self, node: NodeId) -> Option<Duration> {
+        let delay = self.distance_to(node)?.max(self.calls.silence.delay_of(node));
+        // A node may have recovered since its last write. If another one now stops replying, the first gets its offer
+        // after a quarter of the deadline.
+        Some(delay.min(Duration::from_millis(self.limits.request_deadline_ms) / 2))
+    }
+}
+
+fn members(place: &Place) -> impl Iterator<Item = NodeId> {
+    place.sets.iter().flat_map(|set| set.nodes()).copied()
 }

@@ -70,7 +70,7 @@ impl Coordinator {
                 step = search.on((member, response.chunks));
                 if step == SearchStep::Disputed {
                     // One more reply usually outvotes a lagging replica, which is cheaper than reading pages.
-                    stragglers.get_or_insert_with(|| self.straggler_timer(&place));
+                    stragglers.get_or_insert_with(|| self.quorum_timer(&place));
                 }
             }
             let mut sections = search.sections().unwrap_or_default();

@@ -172,7 +172,7 @@ impl Coordinator {
         }
         // Pages get past a corrupt row, so the caller need not wait for a replica that may be offline.
         let mut has_met_corruption = false;
-        let (mut step, mut stragglers) = (SkipStep::Wait, self.straggler_timer(place));
+        let (mut step, mut stragglers) = (SkipStep::Wait, self.quorum_timer(place));
         loop {
             let received = tokio::select! {
                 biased;
