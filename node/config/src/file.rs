@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
-use toml::de::{DeTable, DeValue, Deserializer};
+use toml::de::{DeTable, Deserializer};
 
 use trellis_cluster::bandwidth::limit::{InvalidLimit, RATES};
 use trellis_env::text;
@@ -81,11 +81,6 @@ impl BandwidthConfig {
     }
 }
 
-/// A key of `[limits]` in version 0.5.0, and its variable.
-const REMOVED_KEY: &str = "unconditional_writes";
-const REMOVED_VARIABLE: &str = "TRELLIS_LIMITS_UNCONDITIONAL_WRITES";
-const REMOVAL: &str = "limits.unconditional_writes was removed in 0.6.0, because no write takes effect twice any more";
-
 impl Config {
     /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative
     /// paths in the file are resolved against its directory.
@@ -120,12 +115,6 @@ impl Config {
 
     /// Validates the text of a file, if there is one, together with the variables.
     pub(crate) fn parse_with(text: Option<&str>, path: &Path, variables: &Variables) -> Result<Self, ConfigError> {
-        if variables.is_set(REMOVED_VARIABLE) {
-            return Err(variables::invalid(
-                REMOVED_VARIABLE,
-                format!("{REMOVAL}; unset this variable"),
-            ));
-        }
         let overlay = Overlay::new(variables)?;
         let (has_file, text) = (text.is_some(), text.unwrap_or_default());
         let file_error = |mut error: toml::de::Error| {
@@ -142,32 +131,14 @@ impl Config {
         let mut digits = Vec::new();
         let mut table = DeTable::parse(text).map_err(file_error)?;
         rename_data_folder(table.get_mut());
-        let removed_at = take_removed_key(table.get_mut());
         overlay.apply(table.get_mut())?;
         quantities::convert(table.get_mut(), &mut digits).map_err(value_error)?;
         let explain = |error| overlay.explain(&error, has_file).unwrap_or_else(|| file_error(error));
         let mut config = Config::deserialize(Deserializer::from(table)).map_err(explain)?;
-        // This is reported last, so that the key does not hide other unknown keys.
-        if let Some(offset) = removed_at {
-            let line = text[..offset].matches('\n').count() + 1;
-            return Err(ConfigError::Toml {
-                path: path.to_owned(),
-                problem: format!("line {line}: unknown key `{REMOVED_KEY}`: {REMOVAL}; delete this line"),
-            });
-        }
         web::normalize_domains(&mut config).map_err(value_error)?;
         config.check().map_err(value_error)?;
         Ok(config)
     }
-}
-
-/// Removes [`REMOVED_KEY`] from `[limits]`, and returns its byte offset in the file.
-fn take_removed_key(root: &mut DeTable<'_>) -> Option<usize> {
-    let DeValue::Table(limits) = root.get_mut("limits")?.get_mut() else {
-        return None;
-    };
-    let (key, _) = limits.remove_entry(REMOVED_KEY)?;
-    Some(key.span().start)
 }
 
 /// Reads the key `data_folder`, which is in the files that version 0.1.0 generated, as `data_dir`. Beside `data_dir`,

@@ -144,16 +144,6 @@ fn unknown_key_is_reported_with_the_valid_keys_of_its_table() {
 }
 
 #[test]
-fn removed_key_is_reported_with_its_line_and_the_next_step() {
-    let text = EXAMPLE.replace("\n[limits]\n", "\n[limits]\nunconditional_writes = \"strict\"\n");
-    let line = text.lines().position(|line| line.starts_with("unconditional")).unwrap() + 1;
-    let error = parse(&text).unwrap_err();
-    assert!(error.starts_with(&format!("node.toml: line {line}:")), "{error}");
-    assert!(error.contains("limits.unconditional_writes was removed"), "{error}");
-    assert!(error.ends_with("delete this line"), "{error}");
-}
-
-#[test]
 fn invalid_values_are_reported_with_their_key() {
     for (from, to, expected) in [
         (

@@ -1,9 +1,6 @@
 //! The status of retained blocks, and `trellis repair free-retained`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::os::unix::net::UnixListener;
-use std::thread;
 
 use serde_json::Value;
 
@@ -82,27 +79,8 @@ fn freeing_is_rejected_until_the_node_has_recovered() {
 }
 
 #[test]
-fn freeing_names_the_cause_if_the_node_is_stopped_or_too_old() {
+fn freeing_names_the_cause_if_the_node_is_stopped() {
     let home = tempfile::tempdir().unwrap();
     let stopped = fails(1, &arguments(home.path(), FREE));
     assert!(stopped.contains("running"), "{stopped}");
-
-    let listener = UnixListener::bind(home.path().join("admin.sock")).unwrap();
-    let older_node = thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
-        assert!(lines.any(|line| line.unwrap().is_empty()));
-        let body = r#"{"message": "there is no POST /v1/repair/free-retained"}"#;
-        let length = body.len();
-        write!(
-            stream,
-            "HTTP/1.1 404 Not Found\r\ncontent-length: {length}\r\n\r\n{body}"
-        )
-        .unwrap();
-        // The client closes the connection once it has the response.
-        lines.map_while(Result::ok).for_each(drop);
-    });
-    let too_old = fails(1, &arguments(home.path(), FREE));
-    assert!(too_old.contains("0.5.0") && too_old.contains("upgrade"), "{too_old}");
-    older_node.join().unwrap();
 }

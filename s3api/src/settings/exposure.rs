@@ -24,8 +24,6 @@ pub enum PublicThrough {
     Policy,
     /// The ACL of the bucket.
     Acl,
-    /// The website configuration. Only a node of 0.5.0 reports it, because its websites serve private objects.
-    Website,
 }
 
 /// The settings that make a bucket public; empty if there are none. Objects can also be public through their own ACLs.

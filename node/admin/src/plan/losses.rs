@@ -56,7 +56,6 @@ pub struct Losses {
     pub nameless_buckets: u64,
     /// The outcome `newest-in-doubt` applies to the writes after this time, in milliseconds since the Unix epoch. Null if no
     /// survivor of a partition that loses its quorum is verified.
-    #[serde(default)]
     pub complete_until_ms: Option<u64>,
 }
 

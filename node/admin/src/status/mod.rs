@@ -104,18 +104,13 @@ pub struct Status {
     /// The removed nodes that are connected, and whether they still have data.
     pub former_owners: Vec<FormerOwner>,
     /// The nodes that retain blocks after a forced layout: this one, and those of the layout that respond.
-    #[serde(default)]
     pub retained: Vec<RetainedBlocks>,
     /// The IDs of the new nodes that are about to apply a layout, or have not replied whether they are.
     pub joining: Vec<String>,
     /// The new nodes whose roles await `trellis layout apply`, as after a join that was not confirmed. Each key is the ID of
     /// such a node, and its value is the ID of the new node on which the role is staged.
-    // A node of 0.5.0 omits this field.
-    #[serde(default)]
     pub staged_on: BTreeMap<String, String>,
     /// The recorded backups, when the node last read them.
-    // A node of 0.5.0 omits this field.
-    #[serde(default)]
     pub backups: Vec<BackupStatus>,
 }
 

@@ -5,9 +5,8 @@ use serde_json::Value;
 use trellis_admin::{BucketConfiguration, Client, ClientError, NewPublicAccessBlock};
 use trellis_s3api::access::PublicAccessBlock;
 
-use super::file::{DeclaredBucket, DeclaredState};
+use super::file::DeclaredBucket;
 use super::plan::CurrentState;
-use crate::CliResult;
 
 /// Parses `true` for all settings, `false` for none, or the names of some.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PublicAccessBlock>, D::Error> {
@@ -51,23 +50,6 @@ pub(super) fn plan(bucket: &DeclaredBucket, current: &CurrentState) -> Result<Op
         );
     }
     Ok((declared != existing.unwrap_or(PublicAccessBlock::NEW_BUCKET)).then_some(declared))
-}
-
-/// Rejects partial blocks on a node of 0.5.0, which can neither set them nor create a bucket with one.
-pub(super) async fn check_node(node: &mut Client, declared: &DeclaredState) -> CliResult {
-    let mut blocks = declared.bucket.iter().filter_map(|bucket| bucket.block_public_access);
-    if blocks.all(|block| block == PublicAccessBlock::ALL || block == PublicAccessBlock::NONE) {
-        return Ok(());
-    }
-    let status: Value = node.get("/v1/status/brief").await?;
-    match status["version"].as_str() {
-        Some("0.5.0") => Err(
-            "this node runs 0.5.0, which cannot apply a list in `block_public_access`; upgrade and \
-                              restart it first"
-                .into(),
-        ),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Replaces the block of a bucket.

@@ -104,7 +104,6 @@ impl Apply {
         admin.with_node(async |mut node| {
             let current = read_current_state(&mut node, &declared, &inputs).await?;
             let steps = plan(&declared, &inputs, &current)?;
-            block::check_node(&mut node, &declared).await?;
             check(&admin, &mut node, &steps, &current, &secrets).await?;
             warnings::print(&mut node, &declared, &inputs, &current).await?;
             warnings::print_disabled_keys(&mut node, &declared).await?;

@@ -18,7 +18,7 @@ pub(super) fn review(
         if !is_restore {
             return Err(problem);
         }
-        // Other restores omit the mark, because a node of the previous release rejects it.
+        // The mark disables the node's own check, so only a restore that opens a role has it.
         edits.iter_mut().for_each(mark_as_restore);
     }
     // Providers precede roles, so that a mapping is removed before its role admits everyone. But a role must be

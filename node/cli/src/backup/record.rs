@@ -280,14 +280,11 @@ impl RecordArgs {
     ) -> CliResult {
         let route = format!("/v1/backups/{name}/maintenance");
         let succeeded = !matches!(result, TaskResult::Failed(_));
-        if let TaskResult::OldDamage(detail) | TaskResult::Failed(detail) = result {
-            let body = json!({ "task": task, "succeeded": succeeded, "detail": detail });
-            // A node of 0.5.0 rejects the detail, but must still learn of a failure.
-            if self.call::<()>(source, &route, Some(body)).await.is_ok() {
-                return Ok(());
-            }
-        }
-        let body = json!({ "task": task, "succeeded": succeeded });
+        let detail = match result {
+            TaskResult::OldDamage(detail) | TaskResult::Failed(detail) => Some(detail),
+            TaskResult::Succeeded => None,
+        };
+        let body = json!({ "task": task, "succeeded": succeeded, "detail": detail });
         self.call(source, &route, Some(body)).await
     }
 

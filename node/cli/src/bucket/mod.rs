@@ -346,7 +346,6 @@ fn public_causes(bucket: &BucketSummary) -> String {
         PublicThrough::Permission => "the read permission for everyone",
         PublicThrough::Policy => "the policy",
         PublicThrough::Acl => "the bucket ACL",
-        PublicThrough::Website => "the website",
     });
     match causes.collect::<Vec<_>>().as_slice() {
         [] if bucket.blocks_public_access => "blocked".to_owned(),

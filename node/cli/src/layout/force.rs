@@ -264,15 +264,12 @@ mod tests {
     #[test]
     fn bucket_stays_readable_only_as_of_a_verified_time() {
         let describe = |objects: &str, complete_until_ms: Option<u64>| {
-            let mut losses = serde_json::json!({
+            let losses = serde_json::json!({
                 "names_and_keys": objects,
                 "buckets": [{"name": "photos", "objects": objects, "lost_percent": null, "items": null}],
                 "nameless_buckets": 0,
+                "complete_until_ms": complete_until_ms,
             });
-            // A node of 0.5.0 omits the field.
-            if let Some(until_ms) = complete_until_ms {
-                losses["complete_until_ms"] = until_ms.into();
-            }
             format_losses(&serde_json::from_value(losses).unwrap())
         };
         let verified = describe("newest-in-doubt", Some(86_400_000));

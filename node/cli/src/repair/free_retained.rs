@@ -1,8 +1,7 @@
 //! `trellis repair free-retained`.
 
 use clap::Args;
-use hyper::StatusCode;
-use trellis_admin::{ClientError, FreedBlocks};
+use trellis_admin::FreedBlocks;
 
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
@@ -28,29 +27,20 @@ pub(crate) struct FreeRetained {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum FreeError {
-    #[error(
-        "retained blocks may be the last copies of objects that a forced layout has lost, so nothing was changed. Check `trellis \
-         repair lost`, and then repeat this command with --yes-lose-data"
-    )]
-    Unconfirmed,
-    #[error("this node runs Trellis 0.5.0, which cannot free retained blocks; upgrade and restart it, and retry")]
-    OlderNode,
-}
+#[error(
+    "retained blocks may be the last copies of objects that a forced layout has lost, so nothing was changed. Check `trellis \
+     repair lost`, and then repeat this command with --yes-lose-data"
+)]
+struct Unconfirmed;
 
 impl FreeRetained {
     pub(super) fn run(self) -> CliResult {
         if !self.yes_lose_data {
-            return Err(FreeError::Unconfirmed.into());
+            return Err(Unconfirmed.into());
         }
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let freed: FreedBlocks = match node.post("/v1/repair/free-retained", &()).await {
-                Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => {
-                    return Err(FreeError::OlderNode.into());
-                }
-                response => response?,
-            };
+            let freed: FreedBlocks = node.post("/v1/repair/free-retained", &()).await?;
             admin.print(&freed, |freed| match freed.bytes {
                 0 => format!(
                     "this node has no retained blocks; `trellis status{}` names any node that has",

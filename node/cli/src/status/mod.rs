@@ -238,7 +238,7 @@ fn upgrade_line(older_nodes: &[String]) -> String {
     match older_nodes {
         [] => String::new(),
         nodes => format!(
-            "\nupgrade  upgrade these nodes to 0.5.0 or to this version, so that they can connect: {}",
+            "\nupgrade  upgrade these nodes to 0.6.0 or to this version, so that they can connect: {}",
             nodes.join(", ")
         ),
     }

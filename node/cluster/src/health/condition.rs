@@ -80,7 +80,7 @@ pub struct Condition {
     pub closed: Option<String>,
     /// Its disks.
     pub disks: Vec<DiskReport>,
-    /// The newest row format that its binary can read. 0.5.0 assumes format 3 for a node that omits it.
+    /// The newest row format that its binary can read.
     pub reads_format: Option<u32>,
     /// The format of its data directory.
     #[serde(rename = "folder_format")]

@@ -22,7 +22,6 @@ pub struct JoiningReply {
     /// Whether the node has a confirmed request to join, or has finished one since it started.
     pub is_joining: bool,
     /// The nodes to which its staged changes assign a role, as they do after a join that was not confirmed.
-    // A node of 0.5.0 omits and ignores this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged_roles: Vec<NodeId>,
 }

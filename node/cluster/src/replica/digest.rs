@@ -34,8 +34,7 @@ use crate::common::running_total::ScanProgress;
 
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 
-/// The scope that covers only the references of a partition of blocks, and so needs no check of its files. 0.5.0 ignores
-/// the scope of such a partition, and also sets apart the leaves with missing blocks.
+/// The scope that covers only the references of a partition of blocks, and so needs no check of its files.
 pub(crate) const REFERENCES_ONLY: DigestScope = DigestScope::Values {
     tombstones_since_us: u64::MAX,
 };

@@ -126,10 +126,6 @@ fn errors_name_the_variable() {
             "TRELLIS_S3_KEY_REQUESTS_PER_S: \"5s\" is not an integer",
         ),
         (&[("LIMITS_HEDGE_MS", "0")], "TRELLIS_LIMITS_HEDGE_MS: 0 is not between"),
-        (
-            &[("LIMITS_UNCONDITIONAL_WRITES", "strict")],
-            "TRELLIS_LIMITS_UNCONDITIONAL_WRITES: limits.unconditional_writes was removed",
-        ),
         (&[("LOG_FORMAT", "loud")], "TRELLIS_LOG_FORMAT: unknown variant `loud`"),
         (&[("METRICS_TLS", "maybe")], "TRELLIS_METRICS_TLS: \"maybe\" is neither"),
         (

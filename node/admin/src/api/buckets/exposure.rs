@@ -29,16 +29,12 @@ pub struct Exposure {
     pub search_timed_out: bool,
     /// The access that the settings give to anonymous users. It includes a policy for specific networks, which does not
     /// count as public, and which the public access block therefore leaves in effect.
-    #[serde(default)]
     pub anonymous: Vec<EffectiveAccess>,
     /// The enabled settings of the public access block.
-    #[serde(default)]
     pub public_access_block: Vec<String>,
     /// Whether these are all four settings.
-    #[serde(default)]
     pub is_fully_blocked: bool,
     /// The effect of lifting the block for the permission and the policy. Null if it blocks neither.
-    #[serde(default)]
     pub unblocked: Option<Unblocked>,
 }
 
@@ -72,7 +68,6 @@ impl Exposure {
             PublicThrough::Permission => None,
             PublicThrough::Policy => Some("its policy allows anonymous access (`aws s3api delete-bucket-policy`)"),
             PublicThrough::Acl => Some("its ACL is public (`aws s3api put-bucket-acl --acl private`)"),
-            PublicThrough::Website => Some("its website is enabled (`aws s3api delete-bucket-website`)"),
         });
         let mut causes: Vec<String> = settings.map(str::to_owned).collect();
         if let Some(key) = &self.public_object {

@@ -3,8 +3,6 @@
 //! The records are stored in the cluster, so every node reports them, wherever the command runs. A `trellis backup`
 //! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
 //! metrics then report too.
-//!
-//! A node of 0.5.0 ignores the optional fields of a record, and drops them if it records a run under that name.
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};

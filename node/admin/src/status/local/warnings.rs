@@ -111,7 +111,7 @@ pub(crate) fn older_node(peer: PeerId) -> Problem {
     Problem::new(
         ProblemCode::NodeTooOld,
         summary,
-        "upgrade that node to 0.5.0 or to this version",
+        "upgrade that node to 0.6.0 or to this version",
     )
 }
 

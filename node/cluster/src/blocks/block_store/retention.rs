@@ -75,7 +75,7 @@ impl BlockStore {
         let Some(record) = record.filter(|_| !inner.retains(partition)) else {
             return Ok(());
         };
-        // During a rollback, 0.5.0 can add a reference or a mark without removing the record.
+        // Version 0.5.0, run after a rollback, can have added a reference or a mark without removing the record.
         let state = read(&*inner.rows, || inner.references.state_of(partition, block)).await?;
         let mark = (state.value == ReferenceState::Unknown).then_some(record.mark);
         inner.references.end_retention(partition, block, mark)

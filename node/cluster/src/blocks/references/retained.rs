@@ -1,7 +1,6 @@
 //! The records of the blocks that this node [retains](trellis_spec::block::retains_blocks) after a forced layout.
 //!
-//! Such a block has a record instead of a deletion mark, because 0.5.0 would delete a marked block after a rollback. Both
-//! have the key `partition, block`.
+//! Such a block has a record instead of a deletion mark. Both have the key `partition, block`.
 
 use std::sync::atomic::Ordering;
 

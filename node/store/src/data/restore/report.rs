@@ -56,16 +56,13 @@ pub struct RestoreTotals {
     pub keep: RestoreGroup,
     /// Keys that are left alone, because they have only later versions, including a null version, which
     /// may have replaced an object.
-    #[serde(default)]
     pub no_history: RestoreGroup,
     /// Objects that have not changed since that time, or are already restored.
     pub unchanged: RestoreGroup,
     /// The lifecycle rules that will expire objects which are current after the restore. A restore does not change the rules.
-    #[serde(default)]
     pub expiring: Vec<RestoreExpiry>,
     /// If `to_ms` is a whole second, the first nine writes during that second and the last one. Unless this is empty,
     /// the request is rejected without `dry_run`.
-    #[serde(default)]
     pub ambiguous: Vec<AmbiguousVersion>,
 }
 

@@ -104,7 +104,7 @@ fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_agai
         let mut cluster = Cluster::with_interrupted_handover(&simulation, |_| {}).await;
         let retained = BlockName::of(&large(1));
         assert_eq!(cluster.blocks_on(0), [retained]);
-        // After a rollback, 0.5.0 would delete a block with a mark.
+        // A retained block has a record instead of a mark.
         assert_eq!(cluster.block_records(), [0, 0, 1]);
         assert_eq!(cluster.retained_objects(), Some(1));
 
