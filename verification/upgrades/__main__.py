@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
 
+from attributes import Attributes, VersionAttributes
 from client import Client
 from feature import Feature
 from harness import Stuck
@@ -52,8 +53,10 @@ class Run:
         self.layouts, self.shards = LayoutChanges(self.client), Shards(self.client)
         self.encryption = Encryption(self.client)
         self.coding = Coding(self.client)
-        early = (Versions, Races, Lifecycle, ReadModes, Search, DisabledKeys)
-        self.early: list[Feature] = [self.layouts, self.encryption, *(kind(self.client) for kind in early)]
+        self.attributes = Attributes(self.client)
+        early = (Versions, Races, VersionAttributes, Lifecycle, ReadModes, Search, DisabledKeys)
+        self.early: list[Feature] = [self.layouts, self.encryption, self.attributes]
+        self.early += [kind(self.client) for kind in early]
         self.late_via_old: list[Feature] = [self.shards, Locks(self.client), Items(self.client)]
         self.late_via_new = [VersionLifecycle(self.client), KeyPolicies(self.client), Sessions(self.client)]
         self.features = [*self.early, *self.late_via_old, *self.late_via_new, self.coding]
@@ -89,6 +92,7 @@ class Run:
         for node in self.cluster.nodes:
             node.stop()
         self.encryption.verify_disks()
+        self.attributes.verify_disks()
         if unexercised := [feature.name for feature in self.features if not self.is_exercised(feature)]:
             raise Stuck(f"these features were not exercised: {unexercised}")
 

@@ -10,6 +10,8 @@ from harness import Credentials, Stuck, canonical_query, sha256
 from nodes import TIMEOUT_S, Cluster, Node, Violation
 
 RESPONSE_TIMEOUT_S = 20
+# The start of the hidden headers with which a row identifies a change of its tags or its ACL.
+MARK_PREFIX = b"x-trellis-mark"
 
 
 @dataclass
@@ -75,6 +77,8 @@ class Client:
             connection.close()
         # The node may have been switched while the request was on its way.
         response.server, response.is_old = str(node), self.cluster.is_old(node)
+        if MARK_PREFIX in (repr(response.headers).encode() + response.body).lower():
+            raise Violation(f"{response} with the headers {response.headers}, which reveals a mark")
         return response
 
     def send(self, node: Node, request: Request) -> Response:

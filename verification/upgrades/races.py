@@ -1,4 +1,4 @@
-"""Writers that race on one versioned key. Only a request that the old version coordinates may take effect twice."""
+"""Writers that race on one versioned key. No request takes effect twice, whichever version coordinates it."""
 
 import hashlib
 from collections import Counter
@@ -30,32 +30,29 @@ class Races(Feature):
     def verify(self, node: Node) -> None:
         """Each step checks its own key."""
 
-    def write(self, node: Node, key: str) -> list[tuple[Response, bool]]:
-        """Sends each request once, and returns the responses with whether the old version may have served them.
-        An old node receives no DELETE, because an extra marker does not show which request has created it."""
-        writes = []
+    def write(self, node: Node, key: str) -> list[Response]:
+        """Sends each request once."""
+        responses = []
         for method in ("PUT", "DELETE", "PUT"):
-            was_old = self.cluster.is_old(node)
-            if method == "PUT" or not was_old:
-                body = self.new_object()[1] if method == "PUT" else b""
-                response = self.client.send_once(node, self.request(method, key, body=body))
-                writes.append((response.expect(200, 204, 503, 0), was_old or response.is_old))
-        return writes
+            body = self.new_object()[1] if method == "PUT" else b""
+            response = self.client.send_once(node, self.request(method, key, body=body))
+            responses.append(response.expect(200, 204, 503, 0))
+        return responses
 
     def list_versions(self, node: Node, key: str) -> Response:
         return self.send(node, "GET", query={"versions": "", "prefix": key}).expect(200)
 
-    def check(self, writes: list[tuple[Response, bool]], listing: Response) -> None:
+    def check(self, writes: list[Response], listing: Response) -> None:
         markers = listing.texts("DeleteMarker/VersionId")
         ids = listing.texts("Version/VersionId") + markers
         etags = Counter(etag.strip('"') for etag in listing.texts("Version/ETag"))
-        for response, is_old in writes:
+        for response in writes:
             if response.status in (200, 204):
                 if response.headers["x-amz-version-id"] not in ids:
                     raise Violation(f"{response}, but its version is missing: {listing.body!r}")
-                self.record_use(is_old)
-            if not is_old and etags[hashlib.md5(response.request.body).hexdigest()] > 1:
+                self.record_use(response.is_old)
+            if etags[hashlib.md5(response.request.body).hexdigest()] > 1:
                 raise Violation(f"{response}, and left several versions: {listing.body!r}")
-        deletes = [is_old for response, is_old in writes if response.request.method == "DELETE"]
-        if not any(deletes) and len(markers) > len(deletes):
-            raise Violation(f"{len(deletes)} deletes left {len(markers)} markers: {listing.body!r}")
+        deletes = sum(response.request.method == "DELETE" for response in writes)
+        if len(markers) > deletes:
+            raise Violation(f"{deletes} deletes left {len(markers)} markers: {listing.body!r}")

@@ -78,7 +78,7 @@ class Versions(Feature):
         listed = self.listed_ids(node)
         if [id for id in listed if id in expected] != expected or self.deleted.intersection(listed):
             raise Violation(f"{self.bucket} through {node} lists the versions {listed}, instead of {expected}")
-        # Other IDs are allowed, because a client's retry is a second write, and an old node can repeat a write.
+        # Other IDs are allowed, because a client's retry is a second write.
         if len(listed) != len(set(listed)):
             raise Violation(f"{self.bucket} through {node} repeats a version: {listed}")
         for version in self.versions[node.number - 1 :: len(self.cluster.nodes)]:

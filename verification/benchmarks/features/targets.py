@@ -4,7 +4,7 @@ import fnmatch
 
 # The first pattern that matches the name of a row applies.
 TARGETS = {
-    # Goals that version 0.5.0 misses.
+    # Rows that have goals of their own.
     "CopyObject 32 MiB": 0.2,
     "growth: * of an object with many parts": 0.4,
     "CompleteMultipartUpload, 200 parts": 1.0,

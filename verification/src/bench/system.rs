@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper::{Method, StatusCode};
 
 use crate::cluster::{self, Cluster, ClusterError};
-use crate::s3client::{Connection, Credentials, Endpoint, Releases, Request, Target};
+use crate::s3client::{Connection, Credentials, Endpoint, Request, Target};
 
 /// The response timeout. It is long because 64 clients with 64 MiB each have to wait for each other.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -79,7 +79,6 @@ impl System {
                 credentials,
                 bucket: BUCKET.to_owned(),
                 attempts: 1,
-                releases: Releases::default(),
             },
             processes,
         }

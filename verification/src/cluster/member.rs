@@ -115,15 +115,6 @@ impl Member {
             .map_err(|_| io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 
-    /// The output of the binary's `--version`.
-    pub(super) async fn version(&self) -> io::Result<Vec<u8>> {
-        let output = tokio::process::Command::new(&self.binary)
-            .arg("--version")
-            .output()
-            .await?;
-        Ok(output.stdout)
-    }
-
     /// Sends SIGKILL, and waits for the process to exit.
     pub(super) async fn kill(&mut self) -> Result<(), ClusterError> {
         self.signal(Signal::KILL)?;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::clock::Clock;
-use crate::s3client::{Credentials, CredentialsError, Endpoint, Release, Releases, Target, health};
+use crate::s3client::{Credentials, CredentialsError, Endpoint, Target, health};
 use disks::SmallDisk;
 
 pub use copies::ReplicaComparison;
@@ -143,7 +143,7 @@ impl Cluster {
         for member in &mut members {
             wait_until_ready(member).await?;
         }
-        let cluster = Cluster {
+        Ok(Cluster {
             launch: launch.clone(),
             target: target(launch, &members)?,
             replacements: vec![0; members.len()],
@@ -152,13 +152,7 @@ impl Cluster {
             members,
             links,
             disks,
-        };
-        if launch.harness.other_binary.is_some() {
-            for member in 0..cluster.len() {
-                cluster.record_release(member).await?;
-            }
-        }
-        Ok(cluster)
+        })
     }
 
     /// The endpoints and credentials for clients.
@@ -210,19 +204,8 @@ impl Cluster {
         self.members[member].stop().await?;
         if let Some(other) = self.other_binaries[member].take() {
             self.other_binaries[member] = Some(self.members[member].set_binary(other));
-            self.record_release(member).await?;
         }
         self.restart_process(member)
-    }
-
-    /// Reports the release of a process's binary to the clients.
-    async fn record_release(&self, member: usize) -> Result<(), ClusterError> {
-        let version = self.members[member].version().await;
-        let release = Release::of(&version.map_err(io_error("querying the version of a binary"))?);
-        for endpoint in self.members[member].endpoints() {
-            self.target.releases.set(endpoint, release);
-        }
-        Ok(())
     }
 
     /// Runs a command of a server's current binary against that server, and returns its JSON output.
@@ -315,7 +298,6 @@ fn target(launch: &Launch, members: &[Member]) -> Result<Target, ClusterError> {
         credentials,
         bucket: "nemesis".to_owned(),
         attempts: 1,
-        releases: Releases::default(),
     })
 }
 
@@ -327,6 +309,5 @@ pub fn attach(environment: &Path) -> Result<Target, ClusterError> {
         credentials: Credentials::read(environment)?,
         bucket: "nemesis".to_owned(),
         attempts: 1,
-        releases: Releases::default(),
     })
 }

@@ -10,14 +10,11 @@ use std::iter::repeat_n;
 
 use hyper::StatusCode;
 
-use super::{Failure, Release, Reply, Request, Session};
+use super::{Failure, Reply, Request, Session};
 use crate::history::Outcome;
 
 /// The default number of attempts in SDKs, including the first (boto3 in standard mode, and most others).
 pub const SDK_DEFAULT_ATTEMPTS: u32 = 3;
-/// The number of entries for an unconditional write through a node that repeats writes. Entries that no client saw
-/// precede the others unnoticed. Each visible repetition needs another lost race and a read at the right moment.
-const REPEATED_EFFECTS_MAX: usize = 4;
 
 /// The result of all attempts of a request.
 pub(super) struct Attempts {
@@ -27,10 +24,8 @@ pub(super) struct Attempts {
     pub(super) first_start: u64,
     /// The start time of the last attempt.
     pub(super) last_start: u64,
-    /// The coordinators of the earlier attempts that may have taken effect, or may still do so.
-    uncertain: Vec<Release>,
-    /// The coordinator of the last attempt.
-    last: Release,
+    /// The number of earlier attempts that may have taken effect, or may still do so.
+    uncertain: usize,
 }
 
 impl Session {
@@ -38,18 +33,18 @@ impl Session {
     pub(super) async fn send(&mut self, request: &Request) -> Attempts {
         let first_start = self.recorder.now();
         let mut last_start = first_start;
-        let mut uncertain = Vec::new();
-        let (mut response, mut last) = self.send_once(request).await;
+        let mut uncertain = 0;
+        let mut response = self.send_once(request).await;
         for _ in 1..self.target.attempts {
             if !is_retryable(&response) {
                 break;
             }
             if !matches!(response, Err(Failure::NotSent(_))) {
-                uncertain.push(last);
+                uncertain += 1;
             }
             self.recorder.record_retry();
             last_start = self.recorder.now();
-            (response, last) = self.send_once(request).await;
+            response = self.send_once(request).await;
         }
         if let Some(error) = visible_error(&response) {
             self.recorder.record_error(format!("{request}: {error}"));
@@ -59,14 +54,13 @@ impl Session {
             first_start,
             last_start,
             uncertain,
-            last,
         }
     }
 }
 
 impl Attempts {
     /// The history entries for a write, each with its start time and outcome. An entry takes effect at most once.
-    pub(super) fn entries(&self, outcome: &Outcome, is_unconditional: bool) -> Vec<(u64, Outcome)> {
+    pub(super) fn entries(&self, outcome: &Outcome) -> Vec<(u64, Outcome)> {
         let start = match outcome {
             // The condition was false at some point during the last attempt.
             Outcome::Refused => self.last_start,
@@ -78,20 +72,14 @@ impl Attempts {
             | Outcome::Failed { .. }
             | Outcome::Unknown { .. } => self.first_start,
         };
-        let effects_max = |release: &Release| match release {
-            Release::Repeating if is_unconditional => REPEATED_EFFECTS_MAX,
-            Release::Repeating | Release::Current => 1,
-        };
-        let earlier_effects = self.uncertain.iter().map(effects_max).sum();
-        let earlier = repeat_n((self.first_start, unknown_attempt()), earlier_effects);
-        let last = repeat_n((start, outcome.clone()), effects_max(&self.last));
-        earlier.chain(last).collect()
+        let earlier = repeat_n((self.first_start, unknown_attempt()), self.uncertain);
+        earlier.chain([(start, outcome.clone())]).collect()
     }
 
     /// The outcome that the client can conclude for a write whose last attempt had this outcome.
     pub(super) fn concluded_outcome(&self, outcome: Outcome) -> Outcome {
         // An earlier attempt may have changed the state on which the last one was evaluated.
-        let is_uncertain = !self.uncertain.is_empty() && matches!(outcome, Outcome::Refused | Outcome::Failed { .. });
+        let is_uncertain = self.uncertain > 0 && matches!(outcome, Outcome::Refused | Outcome::Failed { .. });
         if is_uncertain { unknown_attempt() } else { outcome }
     }
 }
@@ -136,23 +124,22 @@ fn visible_error(response: &Result<Reply, Failure>) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn attempts(uncertain: &[Release], last: Release) -> Attempts {
+    fn attempts(uncertain: usize) -> Attempts {
         Attempts {
             response: Err(Failure::NotSent(String::new())),
             first_start: 1,
             last_start: 2,
-            uncertain: uncertain.to_vec(),
-            last,
+            uncertain,
         }
     }
 
     #[test]
     fn each_earlier_attempt_is_recorded_with_an_unknown_outcome() {
-        let single = attempts(&[], Release::Current);
-        let retried = attempts(&[Release::Current; 2], Release::Current);
-        assert_eq!(single.entries(&Outcome::Done, true), [(1, Outcome::Done)]);
+        let single = attempts(0);
+        let retried = attempts(2);
+        assert_eq!(single.entries(&Outcome::Done), [(1, Outcome::Done)]);
         assert_eq!(
-            retried.entries(&Outcome::Done, true),
+            retried.entries(&Outcome::Done),
             [(1, unknown_attempt()), (1, unknown_attempt()), (1, Outcome::Done)]
         );
         assert_eq!(retried.concluded_outcome(Outcome::Done), Outcome::Done);
@@ -160,22 +147,13 @@ mod tests {
 
     #[test]
     fn failed_condition_applies_only_to_the_last_attempt() {
-        let single = attempts(&[], Release::Current);
-        let retried = attempts(&[Release::Current], Release::Current);
+        let single = attempts(0);
+        let retried = attempts(1);
         assert_eq!(single.concluded_outcome(Outcome::Refused), Outcome::Refused);
         assert_eq!(retried.concluded_outcome(Outcome::Refused), unknown_attempt());
         assert_eq!(
-            retried.entries(&Outcome::Refused, false),
+            retried.entries(&Outcome::Refused),
             [(1, unknown_attempt()), (2, Outcome::Refused)]
         );
-    }
-
-    #[test]
-    fn only_an_unconditional_attempt_through_an_old_node_may_repeat() {
-        let old = attempts(&[], Release::Repeating);
-        assert_eq!(old.entries(&Outcome::Done, true).len(), REPEATED_EFFECTS_MAX);
-        assert_eq!(old.entries(&Outcome::Done, false), [(1, Outcome::Done)]);
-        let retried = attempts(&[Release::Repeating], Release::Current).entries(&Outcome::Done, true);
-        assert_eq!(retried[REPEATED_EFFECTS_MAX..], [(1, Outcome::Done)]);
     }
 }

@@ -6,7 +6,6 @@
 
 pub mod attempts;
 mod recorder;
-mod releases;
 pub(crate) mod sign;
 pub(crate) mod transport;
 mod upload;
@@ -19,8 +18,6 @@ use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
 
 pub use recorder::{ClientImpact, Recorder};
-pub(crate) use releases::Release;
-pub use releases::Releases;
 pub use sign::{Credentials, CredentialsError};
 pub use transport::{Connection, Endpoint, Failure, Payload, Reply, Request, health};
 pub use upload::PART_MIN_BYTES;
@@ -44,8 +41,6 @@ pub struct Target {
     /// The maximum number of attempts of a request. A connection failure or a transient error is retried on the next
     /// endpoint.
     pub attempts: u32,
-    /// The release that each node runs.
-    pub releases: Releases,
 }
 
 /// The outcome of deleting a bucket.
@@ -268,7 +263,7 @@ impl Session {
             Ok(reply) => write_outcome(&action, reply),
             Err(failure) => failure.outcome(),
         };
-        for (call, outcome) in result.entries(&outcome, !is_conditional(&action)) {
+        for (call, outcome) in result.entries(&outcome) {
             self.recorder.record(self.client, call, action.clone(), outcome);
         }
         (result.concluded_outcome(outcome), result.response.ok())
@@ -299,18 +294,14 @@ impl Session {
         }
     }
 
-    /// Sends one attempt to the next endpoint. Also returns the release that may have served it.
-    async fn send_once(&mut self, request: &Request) -> (Result<Reply, Failure>, Release) {
+    /// Sends one attempt to the next endpoint.
+    async fn send_once(&mut self, request: &Request) -> Result<Reply, Failure> {
         self.operations += 1;
         self.endpoint_index = (self.endpoint_index + 1) % self.connections.len();
         let timeout = Duration::from_millis(RESPONSE_TIMEOUT_MS);
-        let endpoint = &self.target.endpoints[self.endpoint_index];
-        let release_before = self.target.releases.get(endpoint);
-        let response = self.connections[self.endpoint_index]
+        self.connections[self.endpoint_index]
             .exchange(request, &self.target.credentials, timeout)
-            .await;
-        // The node may have been restarted with another binary meanwhile.
-        (response, release_before.max(self.target.releases.get(endpoint)))
+            .await
     }
 }
 

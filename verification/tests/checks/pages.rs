@@ -7,7 +7,7 @@ use crate::tidy::{anchors, collect_text_files, root};
 const DIRECTORY: &str = "docs/";
 
 /// The pages that the binary of the previous release names, whether or not the current one does.
-const RELEASED: [&str; 25] = [
+const RELEASED: [&str; 26] = [
     "deploy/containers.md",
     "deploy/install.md",
     "deploy/migrate.md",
@@ -33,6 +33,7 @@ const RELEASED: [&str; 25] = [
     "reference/mirror.md",
     "reference/s3-compatibility.md",
     "use/event-notifications.md",
+    "use/tests.md",
 ];
 
 /// The problems of the references in a text: `PAGE`, `PAGE#anchor` and `"Heading" in PAGE`.

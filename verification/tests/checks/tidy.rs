@@ -18,7 +18,7 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 7] = [
     ),
     (
         "node/cluster/src/health/condition.rs",
-        "the field is omitted only if it is null, so that the messages of 0.5.0 keep their encoding",
+        "the field is omitted only if it is null, so that released messages keep their encoding",
     ),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
     (

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trellis_verification::s3client::attempts::SDK_DEFAULT_ATTEMPTS;
-use trellis_verification::s3client::{Credentials, Endpoint, Releases, Target};
+use trellis_verification::s3client::{Credentials, Endpoint, Target};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
 use super::faulty_store::{Bug, FaultyStore};
@@ -22,7 +22,6 @@ fn target(store: &FaultyStore) -> Target {
         credentials,
         bucket: "faulty".to_owned(),
         attempts: 1,
-        releases: Releases::default(),
     }
 }
 
