@@ -310,7 +310,7 @@ mod tests {
             "health": {"state": "well", "reason": "ok"},
             "overall": {"state": "healthy", "problems": []}, "serving": true, "disks": [], "work": [],
             "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
-            "relayed_links": [], "former_owners": [], "joining": [],
+            "relayed_links": [], "former_owners": [], "retained": [], "joining": [], "staged_on": {}, "backups": [],
             "layout": {
                 "version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 4,
                 "transition": {"state": "done"},

@@ -36,7 +36,7 @@ fn healthy() -> Status {
         "health": {"state": "well", "reason": "ok"},
         "overall": {"state": "healthy", "problems": []}, "serving": true, "work": [],
         "warnings": [], "webhooks": [], "older_nodes": [], "links": [],
-        "relayed_links": [], "former_owners": [], "joining": [],
+        "relayed_links": [], "former_owners": [], "retained": [], "joining": [], "staged_on": {}, "backups": [],
         "layout": {
             "version": 1, "oldest_active": 1, "hash": "", "replication_factor": 3, "partitions": 1,
             "transition": {"state": "done"},
