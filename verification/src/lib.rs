@@ -7,6 +7,7 @@
 //!
 //! `docs/concepts/glossary.md` defines the terms of this crate, such as view, gate and fence.
 
+pub mod allowances;
 pub mod bench;
 pub mod clock;
 pub mod cluster;

@@ -233,7 +233,11 @@ impl Totals {
 
     fn report(&self, elapsed: Duration, out: &mut impl Write) -> io::Result<()> {
         let (wall_s, simulated_s) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
-        write!(out, "{}{}", self.counters, self.pairs)?;
+        write!(out, "{}", self.counters)?;
+        for allowance in self.counters.unreached_allowances() {
+            writeln!(out, "never reached: {allowance:?}: {}", allowance.sentence())?;
+        }
+        write!(out, "{}", self.pairs)?;
         writeln!(
             out,
             "{} seeds in {wall_s:.0} s ({:.1} per minute), {} operations, {:.2} simulated hours ({:.1} per hour), \

@@ -69,27 +69,21 @@ impl Log {
         self.items.borrow().values().map(Vec::len).sum()
     }
 
-    /// Whether any write has been acknowledged.
-    pub(crate) fn has_acknowledged_write(&self) -> bool {
-        let items = self.items.borrow();
-        let mut operations = items.values().flatten();
-        operations.any(|(_, operation)| {
-            matches!(
-                operation,
-                Operation::Write {
-                    is_acknowledged: true,
-                    ..
-                }
-            )
-        })
-    }
-
     /// The items that any client has tried to write.
     pub(super) fn written(&self) -> BTreeSet<ItemKey> {
         let is_write = |(_, operation): &(_, Operation)| matches!(operation, Operation::Write { .. });
         let items = self.items.borrow();
         let written = items.iter().filter(|(_, history)| history.iter().any(is_write));
         written.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The number of items whose history would be invalid if tombstones were kept for ever.
+    pub(crate) fn items_that_need_a_purge(&self) -> usize {
+        let needs_purge = |history: &&Vec<(&str, Operation)>| {
+            let operations = Vec::from_iter(history.iter().map(|(_, operation)| operation.clone()));
+            !items::check(&operations, u64::MAX).is_empty()
+        };
+        self.items.borrow().values().filter(needs_purge).count()
     }
 
     /// Checks all histories, and returns the earliest problems. No tombstone may be purged before `purge_age`.

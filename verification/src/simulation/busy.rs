@@ -30,6 +30,7 @@ use super::World;
 use super::cluster::Response;
 use super::config::forced::Choice;
 use super::config::params::{ClockSkew, Params};
+use crate::allowances::Allowance;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 const FLUSH_MAX: Duration = Duration::from_millis(30);
@@ -196,7 +197,7 @@ impl Workload<'_> {
             successes += u32::from(is_written);
             self.world.counters.count(match is_written {
                 true => "busy keys: a write succeeded",
-                false => "busy keys: a write failed",
+                false => Allowance::RacingWriteFailed.counter(),
             });
         }
         successes

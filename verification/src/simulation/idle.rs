@@ -16,6 +16,7 @@ use trellis_store::{ClusterStore, NewKey};
 
 use super::cluster::Response;
 use super::{World, http};
+use crate::allowances::Allowance;
 use crate::s3client::{Credentials, Request};
 
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
@@ -269,6 +270,7 @@ impl Round<'_> {
     async fn send_request(&self, node: usize) {
         let world = self.world;
         let is_revoked = (self.revoked_at.get()).is_some_and(|time| time + self.lifetime() <= world.sim.now());
+        let may_be_cached = self.revoked_at.get().is_some() && !is_revoked;
         let new_key = format!("new-{}", self.writes.replace(self.writes.get() + 1));
         let (operation, request) = match world.sim.below(5) {
             _ if self.revocation == Revocation::RemoveWebsite => ("a website request", None),
@@ -289,6 +291,7 @@ impl Round<'_> {
             "{operation} through node {node} returned {status} ({:?})",
             self.revocation
         );
+        (world.counters).allow_if(may_be_cached && status.is_success(), Allowance::CachedPermission);
         if !self.has_started_revoking.get() && !status.is_success() {
             world.journal.fail(format!("{description} before the revocation"));
         } else if is_revoked {

@@ -11,6 +11,7 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use super::clients::session::{ObjectPath, Session, Size, WaitMode, unknown};
 use super::faults::inject;
 use super::{Feature, World};
+use crate::allowances::Allowance;
 use crate::history::{Action, Condition, Outcome};
 use crate::k2v::nanos;
 
@@ -68,6 +69,7 @@ pub(super) async fn apply_rules(world: &World, until: Duration) {
 pub(super) async fn expire(session: &Session, bucket: &BucketInfo, actions: &str, is_done: impl AsyncFn() -> bool) {
     let world = &session.world;
     if world.params.has(Feature::ForcedLayouts) || world.params.has_shares() && world.params.has_victim() {
+        world.counters.allow(Allowance::PausedLifecycleRule);
         set_rule(session, bucket, actions).await;
     }
     let until = world.sim.now() + EXPIRY_TIME + EXPIRY_FLUSHES * world.params.flush;

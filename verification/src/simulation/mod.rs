@@ -14,6 +14,7 @@
 //!
 //! Some profiles replace these phases with their own course. In all of them, one check covers every removal of data,
 //! and others compare the status with the disks. The checkers in [`crate::history`] validate the recorded responses.
+//! A run also fails if they cannot decide a history, or if a node logs an error that no injected fault explains.
 //!
 //! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
 //! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
@@ -62,6 +63,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tracing::dispatcher::DefaultGuard;
 use trellis_env::simulation::Simulation;
 use trellis_model::trace::TraceFile;
 
@@ -77,6 +79,7 @@ use config::profile::Pace;
 use config::sim::SimHandle;
 use faults::theft::Theft;
 use faults::{inject, relayout};
+use records::errors::LoggedErrors;
 use records::journal::Journal;
 use records::ledger::Ledger;
 use records::recording::Recording;
@@ -147,6 +150,7 @@ pub(crate) struct World {
     /// The acknowledged values that the disks must hold.
     ledger: Ledger,
     counters: Counters,
+    errors: LoggedErrors,
     status_pause: StatusPause,
     retention: Retention,
 }
@@ -169,7 +173,7 @@ fn run_catching_panics(setup: Setup, workload: impl AsyncFnOnce(Setup, Simulatio
     let shared_partial = Arc::clone(&partial);
     let result = catch_unwind(AssertUnwindSafe(|| {
         Simulation::run(setup.seed, async move |simulation| {
-            let world = World::begin(&setup, &simulation, &Recording::off());
+            let (world, _watch) = World::begin(&setup, &simulation, &Recording::off());
             _ = shared_partial.set(PartialRun {
                 params: format!("{:?}", world.params),
                 journal: world.journal.clone(),
@@ -186,7 +190,7 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
     let (seed, recording) = (setup.seed, Recording::on());
     let shared_recording = recording.clone();
     let run = Simulation::run(seed, async move |simulation| {
-        let world = World::begin(&setup, &simulation, &shared_recording);
+        let (world, _watch) = World::begin(&setup, &simulation, &shared_recording);
         run_workload(setup, simulation, world).await
     });
     (run, recording.take())
@@ -289,8 +293,13 @@ fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Wo
     let mut violations = reporter.anomalies(&history, &verdict);
     violations.extend(workloads.violations(&reporter));
     violations.extend(reporter.failures(&failures));
+    violations.extend(reporter.undecided(&verdict));
+    violations.extend(world.errors.violations(world, &reporter));
+    for (allowance, uses) in history.allowances() {
+        counters.add(allowance.counter(), uses);
+    }
     counters.add("keys whose history was decided", verdict.keys - verdict.undecided.len());
-    counters.add("keys whose history was undecided", verdict.undecided.len());
+
     let kinds = verdict.violations.iter().map(|violation| violation.finding.kind);
     Run {
         setup,
@@ -308,21 +317,26 @@ fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Wo
 }
 
 impl World {
-    fn begin(setup: &Setup, simulation: &Simulation, recording: &Recording) -> Self {
+    /// Starts the nodes. Their errors are recorded for as long as the guard lives.
+    fn begin(setup: &Setup, simulation: &Simulation, recording: &Recording) -> (Self, DefaultGuard) {
+        let errors = LoggedErrors::default();
+        let watch = errors.watch(simulation);
         let sim = SimHandle::new(simulation, setup.forced.clone());
         let params = Params::draw(&sim, setup);
         let (counters, journal) = (Counters::default(), Journal::new(simulation));
         let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &journal, &counters);
-        World {
+        let world = World {
             sim,
             params,
             cluster: Arc::new(cluster),
             journal,
             ledger: Ledger::default(),
             counters,
+            errors,
             status_pause: StatusPause::default(),
             retention: Retention::default(),
-        }
+        };
+        (world, watch)
     }
 
     /// Advances all clocks past every retention period, upload deadline, clock error and tombstone age so far.
@@ -407,6 +421,33 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::{Action, Condition, Outcome};
+
+    #[test]
+    fn undecided_history_fails_the_run() {
+        let setup = Setup::with_profile(FaultProfile::Storm, 1, 3);
+        let run = run_catching_panics(setup, async |setup, simulation, world| {
+            let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
+            let put = |call, number: u32, condition| {
+                let key = "contended".to_owned();
+                let value = number.to_string();
+                let action = Action::Put { key, value, condition };
+                world.journal.record(number, call, action, Outcome::Done);
+            };
+            put(world.journal.now(), 0, Condition::Always);
+            // Any subset of these concurrent writes can precede the first, which is too many for the search.
+            let call = world.journal.now();
+            (1..=18).for_each(|number| put(call, number, Condition::Present));
+            conclude(setup, &simulation, &world, &workloads)
+        });
+        let [violation] = &run.violations[..] else {
+            panic!("{:?}", run.violations)
+        };
+        assert!(
+            violation.starts_with("key \"contended\": its history is undecided"),
+            "{violation}"
+        );
+    }
 
     #[test]
     fn aborted_run_reports_the_preceding_faults() {

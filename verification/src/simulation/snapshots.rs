@@ -21,6 +21,7 @@ use super::faults::inject;
 use super::faults::replacement::VICTIM;
 use super::records::outages::Impairment;
 use super::{FaultClass, Feature, World};
+use crate::allowances::Allowance;
 use crate::history::Condition;
 
 /// The approximate duration of [`run`].
@@ -79,7 +80,7 @@ pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     }
     world.journal.log_fault(format!("node {VICTIM} gets a new machine"));
     world.cluster.replace_machine(VICTIM);
-    !is_unnoticed
+    !world.counters.allow_if(is_unnoticed, Allowance::UnnoticedRestore)
 }
 
 impl<'a> Restore<'a> {

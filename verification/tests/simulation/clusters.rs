@@ -108,18 +108,6 @@ fn background_work_does_not_conflict_with_conditional_writes() {
     Runs::regression(183_323_806, "--profile varied --nodes 3").assert_pass_with(&["a row was settled"]);
 }
 
-fn assert_claims_hold(runs: Runs, events: &[&str]) {
-    let counters = runs.assert_pass_with(events);
-    let (decided, undecided) = (
-        counters.get("keys whose history was decided"),
-        counters.get("keys whose history was undecided"),
-    );
-    assert!(
-        undecided * 100 <= decided,
-        "the checker gave up on too many keys\n{counters}"
-    );
-}
-
 fn assert_many_keys_are_listed(runs: Runs) {
     let counters = Counters::default();
     runs.until(|setup| {
@@ -146,7 +134,7 @@ fn clusters_satisfy_their_claims_under_crashes_and_disk_faults() {
          --force clock-skew=small partitions=2 clients=6 keys=2 think-time-ms=60 flush-ms=30 fault-gap-ms=1200 \
          downtime-ms=300 crash-all=true,false disk-fault=full,failed-write free-bytes=0"
     );
-    assert_claims_hold(Runs::forced([&options]), CRASH_EVENTS);
+    Runs::forced([&options]).assert_pass_with(CRASH_EVENTS);
 }
 
 #[test]
@@ -157,7 +145,7 @@ fn clusters_satisfy_their_claims_under_network_faults() {
          link-fault=one-way,one-way,unreliable,isolation link-fault-ms=100,100,500,2500 \
          limits.request_deadline_ms=150 limits.scan_deadline_ms=150 limits.block_deadline_ms=150"
     );
-    assert_claims_hold(Runs::forced([&options]), LINK_EVENTS);
+    Runs::forced([&options]).assert_pass_with(LINK_EVENTS);
 }
 
 #[test]
@@ -168,7 +156,7 @@ fn rows_that_an_isolated_node_leaves_behind_are_purged() {
          key-period-ms=200 think-time-ms=60 flush-ms=30 fault-gap-ms=50 link-fault=isolation link-fault-ms=1000 \
          limits.request_deadline_ms=300 limits.scan_deadline_ms=150 limits.block_deadline_ms=150"
     );
-    assert_claims_hold(Runs::forced([&options]), PURGE_EVENTS);
+    Runs::forced([&options]).assert_pass_with(PURGE_EVENTS);
 }
 
 #[test]
@@ -177,7 +165,7 @@ fn clusters_satisfy_their_claims_under_rapid_layout_changes() {
         "--safety-max-s 5 --spare processes {CHEAP} {LAYOUTS} {FAST_PURGES} think-time-ms=80 layout-gap-ms=50 \
          rival-layout=true,false operator-repairs=true,false,false,false"
     );
-    assert_claims_hold(Runs::forced([&options]), LAYOUT_EVENTS);
+    Runs::forced([&options]).assert_pass_with(LAYOUT_EVENTS);
 }
 
 #[test]
@@ -187,14 +175,14 @@ fn clusters_satisfy_their_claims_when_nodes_crash_during_layout_changes() {
          layout-moment=any,node-down crash-moment=transition,any,any,any,any,any crash-all=false crash-at-poll=false \
          fault-gap-ms=20 downtime-ms=3000"
     );
-    assert_claims_hold(Runs::forced([&options]), LAYOUT_CRASH_EVENTS);
+    Runs::forced([&options]).assert_pass_with(LAYOUT_CRASH_EVENTS);
 }
 
 #[test]
 fn single_node_satisfies_its_claims_under_large_clock_errors() {
     let options = "--profile varied --nodes 1 --safety-max-s 6 --force clock-skew=large fault-gap-ms=500 \
         downtime-ms=300 limits.scrub_interval_s=60 limits.repair_interval_ms=60000 limits.gc_interval_ms=60000";
-    assert_claims_hold(Runs::forced([options]), &["a node crashed", "a clock jumped"]);
+    Runs::forced([options]).assert_pass_with(&["a node crashed", "a clock jumped"]);
 }
 
 #[test]
@@ -337,8 +325,7 @@ mod extended {
     #[ignore = "extended"]
     fn unforced_runs_satisfy_their_claims_and_recover() {
         let runs = Runs::search(&["--profile varied"], 2 * SEEDS_MAX).at_least(16);
-        assert_claims_hold(
-            runs,
+        runs.assert_pass_with(
             &[
                 CRASH_EVENTS,
                 LINK_EVENTS,

@@ -17,6 +17,8 @@ pub(super) struct AdjustedHistory {
     /// Session reads of a state that was replaced before the operation that returned their token. The ordinary history
     /// does not show these, because such a read overlaps that operation once its start has moved.
     pub(super) older_than_token: Vec<Finding>,
+    /// The number of offline reads whose result was removed.
+    pub(super) ignored_offline_reads: usize,
 }
 
 /// The writes that may have taken effect, by the state that they produce.
@@ -27,6 +29,7 @@ struct Writes<'a>(BTreeMap<State<'a>, Vec<&'a Operation>>);
 pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     let writes = Writes::of(&history.operations);
     let (mut operations, mut older_than_token) = (history.operations.clone(), Vec::new());
+    let mut ignored_offline_reads = 0;
     for index in &history.searches {
         ignore(&mut operations[*index]);
     }
@@ -50,6 +53,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
             Mode::Bounded | Mode::Session { .. } | Mode::ContentAddressed => claim < Claim::L1,
         };
         operations[index].call = horizon;
+        ignored_offline_reads += usize::from(is_ignored && read.mode == Mode::Offline);
         if is_ignored {
             ignore(&mut operations[index]);
         }
@@ -57,6 +61,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     AdjustedHistory {
         operations,
         older_than_token,
+        ignored_offline_reads,
     }
 }
 

@@ -13,6 +13,7 @@
 //!
 //! These are necessary conditions, so a valid history is never rejected.
 
+mod allowances;
 mod horizon;
 mod search;
 #[cfg(test)]

@@ -327,8 +327,7 @@ pub(super) fn null_content(operation: &Operation) -> Option<Option<Content>> {
 fn add_change<V: Clone + PartialEq>(register: &mut Register<V>, value: V, operation: &Operation) {
     match operation.outcome {
         Outcome::Done => register.write(value, operation.span),
-        // The version may have been deleted between the change and the read that describes it.
-        Outcome::Unknown(_) | Outcome::Missing => register.may_write(value, operation.effect()),
+        Outcome::Unknown(_) => register.may_write(value, operation.effect()),
         _ => {}
     }
 }

@@ -8,6 +8,7 @@
 // Most rules concern a few kinds of requests and responses, and do not constrain the others.
 #![allow(clippy::wildcard_enum_match_arm)]
 
+mod allowances;
 mod creators;
 mod evidence;
 mod lifetime;
@@ -22,6 +23,7 @@ use trellis_s3api::object::lock::{Bypass, Lock, LockChange};
 use trellis_s3api::settings::versioning::Versioning;
 
 use super::Condition;
+use crate::allowances::Allowance;
 
 /// The operations on one key.
 #[derive(Clone, Debug, Default)]
@@ -194,6 +196,11 @@ pub struct Violation {
 /// Returns the violations in the history of one key.
 pub fn check(history: &KeyHistory) -> Vec<Violation> {
     rules::violations(&evidence::Evidence::of(history))
+}
+
+/// The allowances that a valid history has used.
+pub fn allowances(history: &KeyHistory) -> impl Iterator<Item = Allowance> + use<> {
+    allowances::used(&evidence::Evidence::of(history)).into_iter()
 }
 
 impl Span {

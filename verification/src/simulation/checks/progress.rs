@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use trellis_spec::layout::{Layout, LayoutVersion};
 
+use crate::allowances::Allowance;
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::ClockSkew;
 use crate::simulation::faults::replacement::VICTIM;
@@ -53,7 +54,9 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
     ];
     let faults = Vec::from_iter(faults.into_iter().filter(|(_, is_enabled)| *is_enabled));
     // After large clock errors, some steps wait for hours even without a faulty node.
-    if faults.is_empty() || params.clocks == ClockSkew::Large || !sim.decide(Choice::ProgressPhase, PERCENT) {
+    let has_large_skew = params.clocks == ClockSkew::Large;
+    world.counters.allow_if(has_large_skew, Allowance::SlowRecoveryFromSkew);
+    if faults.is_empty() || has_large_skew || !sim.decide(Choice::ProgressPhase, PERCENT) {
         return;
     }
     inject::heal(world);
@@ -83,7 +86,10 @@ impl Check<'_> {
             Fault::Down => world.cluster.node(faulty).crash(),
             Fault::CutOff => inject::cut_off(world, faulty),
             Fault::ReceivesNothing => self.healthy().for_each(|node| world.cluster.cut(node, faulty)),
-            Fault::FullDisk => inject::fill_disks(world, faulty, Some(0)),
+            Fault::FullDisk => {
+                world.counters.count("a disk was full");
+                inject::fill_disks(world, faulty, Some(0));
+            }
             Fault::WrongDate => dates::set_wrong_date(world, faulty),
         }
     }
@@ -120,7 +126,8 @@ impl Check<'_> {
                 .all(|knowledge| knowledge.view(partition).lo < newest.version)
                 && newest.replicas(partition).into_iter().any(is_faulty)
         };
-        newest.has_shares() && newest.block_partitions().any(waits)
+        let is_awaited = newest.has_shares() && newest.block_partitions().any(waits);
+        (self.world.counters).allow_if(is_awaited, Allowance::TransitionAwaitsOwner)
     }
 
     async fn require_progress(&self, workloads: &Workloads) -> Option<()> {

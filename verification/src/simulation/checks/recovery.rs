@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use trellis_s3api::bucket::BucketInfo;
 
+use crate::allowances::Allowance;
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
@@ -40,6 +41,7 @@ pub(crate) async fn set_up(world: &World) {
         let created = session.create_bucket(0, MAIN_BUCKET).await;
         // The outcome is unknown if anti-entropy repair runs a Paxos round on the row before the write finishes.
         if created != Outcome::Done {
+            world.counters.allow(Allowance::RetryWithoutFaults);
             drop(session.find_bucket(0, MAIN_BUCKET).await);
         }
         if world.journal.main_bucket().is_some() {
@@ -76,6 +78,7 @@ pub(crate) async fn verify_writes(world: &World) {
     inspector.read_with_each_node_down(&paths).await;
     inspector.write_new_keys(&bucket).await;
     if world.params.clocks == ClockSkew::Large {
+        world.counters.allow(Allowance::SlowRecoveryFromSkew);
         world.sim.sleep(LARGE_SKEW_RECOVERY_TIME).await;
     }
     paths.retain(|path| !path.key.starts_with(EXPIRING));
@@ -267,6 +270,7 @@ impl<'a> Inspector<'a> {
             if last == Some(Outcome::Done) {
                 return;
             }
+            self.world.counters.allow(Allowance::RetryWithoutFaults);
             self.world.sim.sleep(RETRY_DELAY).await;
         }
         self.world.journal.fail(format!(

@@ -11,6 +11,7 @@ use std::time::Duration;
 use trellis_admin::{SimulatedStatus, Verdict};
 use trellis_spec::quorum::NodeId;
 
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::inspection::check_redundancy;
 use crate::simulation::inspection::disks::layout_state;
@@ -66,7 +67,7 @@ pub(crate) async fn poll(world: &World) {
                 let failure = format!("since {since:?}, node {node} {overstatement}");
                 return world.journal.fail(failure);
             }
-            world.counters.count("status: an overstatement was tolerated briefly");
+            world.counters.allow(Allowance::BriefOverstatement);
             overstatements[node].insert(overstatement, since);
         }
     }

@@ -9,6 +9,7 @@ use trellis_admin::{Verdict, evaluate_simulated};
 use trellis_spec::layout::Layout;
 
 use super::recovery;
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::inspection::disks::{layout_state, nodes_of};
 use crate::simulation::inspection::holders::holders;
@@ -59,9 +60,7 @@ async fn await_healthy(world: &World) -> Option<(Tolerance, Layout)> {
         }
         world.sim.sleep(POLL_INTERVAL).await;
     }
-    world
-        .counters
-        .count("the cluster did not stay healthy after the faults");
+    world.counters.allow(Allowance::ToleranceUnchecked);
     None
 }
 
@@ -117,6 +116,7 @@ async fn check_service(world: &World, stated: &Tolerance, layout: &Layout) -> Op
             world.counters.count("requests confirmed the stated tolerance");
             return Some(());
         }
+        world.counters.allow(Allowance::FailedRequest);
         world.sim.sleep(POLL_INTERVAL).await;
     }
     let failure = format!("a healthy cluster states {stated:?}, but requests fail without the nodes {victims:?}");

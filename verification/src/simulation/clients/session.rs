@@ -18,6 +18,7 @@ use trellis_s3api::store::{GetObject, ObjectStore, Origin, PutObject, Reader};
 use trellis_store::ClusterStore;
 
 use super::encryption::unlock;
+use crate::allowances::Allowance;
 use crate::history::{Action, Condition, Entry, Outcome};
 use crate::simulation::cluster::Response;
 use crate::simulation::records::journal::scope;
@@ -30,10 +31,12 @@ const TIMEOUT_MAX: Duration = Duration::from_millis(300);
 /// The most attempts of a request whose outcome is unknown. SDKs retry in the same way.
 const ATTEMPTS_MAX: usize = 3;
 
+const LISTED_PLACEHOLDER: &str = "a listed object is corrupt";
+
 /// Fails if a page has the placeholder of a corrupt row, which is a failed read rather than a value.
 pub(crate) fn require_metadata<'a>(objects: impl IntoIterator<Item = &'a ListedObject>) -> Result<(), StoreError> {
     match objects.into_iter().any(|object| object.etag.as_str() == "0".repeat(32)) {
-        true => Err(StoreError::Unavailable("a listed object is corrupt".to_owned())),
+        true => Err(StoreError::Unavailable(LISTED_PLACEHOLDER.to_owned())),
         false => Ok(()),
     }
 }
@@ -171,6 +174,7 @@ impl Session {
                 .put_once(node, origin, path, chunks.clone(), body.len(), &condition)
                 .await;
             let attempt_outcome = self.write_outcome(response, &condition);
+            self.world.counters.allow_if(attempt > 0, Allowance::RetryIsSecondWrite);
             outcome = match (attempt, attempt_outcome) {
                 (0, outcome) => outcome,
                 (_, Outcome::Done) => {
@@ -394,14 +398,21 @@ impl Session {
     /// Counts errors, and reports those that can only be bugs.
     pub(crate) fn count_error(&self, error: &StoreError) {
         let counters = &self.world.counters;
+        counters.allow(Allowance::FailedRequest);
         match error {
-            StoreError::InvalidPart { .. } | StoreError::InvalidPartOrder | StoreError::EntityTooSmall { .. } => self
+            StoreError::InvalidPart { .. }
+            | StoreError::InvalidPartOrder
+            | StoreError::EntityTooSmall { .. }
+            | StoreError::EntityTooLarge
+            | StoreError::BadDigest
+            | StoreError::QuotaExceeded(_) => self
                 .world
                 .journal
-                .fail(format!("a valid list of parts was rejected: {error}")),
+                .fail(format!("a valid request was rejected: {error}")),
             StoreError::Internal(message) => self.world.journal.fail(format!("internal error: {message}")),
             StoreError::ConditionalConflict => counters.count("a conditional write ended in a conflict"),
             StoreError::OutcomeUnknown => counters.count("an outcome was unknown"),
+            StoreError::Unavailable(why) if why == LISTED_PLACEHOLDER => counters.allow(Allowance::ListedPlaceholder),
             StoreError::Unavailable(_) => counters.count("the store was unavailable"),
             StoreError::SlowDown => counters.count("a client received SlowDown"),
             StoreError::StorageFull => counters.count("a client received StorageFull"),
@@ -418,11 +429,8 @@ impl Session {
             | StoreError::BucketAlreadyOwnedByYou
             | StoreError::BucketAlreadyExists
             | StoreError::BucketNotEmpty
-            | StoreError::EntityTooLarge
             | StoreError::InvalidRequest(_)
-            | StoreError::BadDigest
             | StoreError::PreconditionFailed
-            | StoreError::QuotaExceeded(_)
             | StoreError::Body(_) => {}
         }
     }

@@ -20,6 +20,7 @@ use super::lasting::keys::{Key, Kind, send};
 use super::lasting::workload::create_named_bucket;
 use super::operator::eventually;
 use super::{FaultClass, World};
+use crate::allowances::Allowance;
 
 pub(super) use progress::verify_progress;
 pub(super) use retention::{Retention, await_handovers, may_retain};
@@ -72,6 +73,20 @@ async fn let_collectors_run(world: &World) {
     world.sim.sleep(STATUS_EXCHANGE_TIME + interval).await;
 }
 
+/// Repeats a request until it succeeds, although no fault is active.
+async fn retry(
+    world: &World,
+    problem: &str,
+    mut request: impl AsyncFnMut() -> Result<(), String>,
+) -> Result<(), String> {
+    let attempt = async || {
+        let result = request().await;
+        world.counters.allow_if(result.is_err(), Allowance::RetryWithoutFaults);
+        result
+    };
+    eventually(world, problem, attempt).await
+}
+
 /// The bucket of a workload, which is not part of the history. Its requests are repeated until they succeed, because an
 /// outcome can be unknown even without faults.
 struct Objects<'a> {
@@ -88,7 +103,7 @@ impl<'a> Objects<'a> {
             bucket = Some(create_named_bucket(world, Kind::Plain, &format!("collection-{attempts}")).await?);
             Ok(())
         };
-        eventually(world, "without faults, a bucket cannot be created", create).await?;
+        retry(world, "without faults, a bucket cannot be created", create).await?;
         let bucket = bucket.expect("the last attempt has succeeded");
         Ok(Objects { world, bucket })
     }
@@ -112,7 +127,7 @@ impl<'a> Objects<'a> {
                 key.writes.push(write);
                 Ok(())
             };
-            eventually(world, "without faults, an object cannot be written", put).await?;
+            retry(world, "without faults, an object cannot be written", put).await?;
             keys.push(key);
         }
         Ok(keys)
@@ -121,7 +136,7 @@ impl<'a> Objects<'a> {
     async fn delete(&self, key: &Key) -> Result<(), String> {
         let world = self.world;
         let delete = async || send(world, world.running_node(), |store| key.clone().remove(store)).await;
-        eventually(world, "without faults, an object cannot be deleted", delete).await
+        retry(world, "without faults, an object cannot be deleted", delete).await
     }
 
     /// Requires that each key returns its last write.
@@ -129,7 +144,7 @@ impl<'a> Objects<'a> {
         let world = self.world;
         for key in keys {
             let read = async || key.read(world, world.running_node()).await;
-            eventually(world, "without faults, an object cannot be read", read).await?;
+            retry(world, "without faults, an object cannot be read", read).await?;
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockName;
 
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::inspection::disks::layout_state;
@@ -38,7 +39,8 @@ impl Retention {
 
 /// Whether a node may retain this copy or fragment.
 pub(crate) fn may_retain(world: &World, node: usize, file: &BlockName) -> bool {
-    may_retain_in(world, node, world.cluster.first_layout().block_partition_of(&file.0))
+    let partition = world.cluster.first_layout().block_partition_of(&file.0);
+    (world.counters).allow_if(may_retain_in(world, node, partition), Allowance::RetainedAfterForce)
 }
 
 pub(super) fn may_retain_in(world: &World, node: usize, partition: Partition) -> bool {

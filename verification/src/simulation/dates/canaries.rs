@@ -25,6 +25,7 @@ use trellis_s3api::store::{
 use trellis_store::ClusterStore;
 
 use super::{CANARY_WRITER, WRITE_ATTEMPTS, fail_early_deletion};
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::clients::session::{Session, Size, WaitMode, caller, download};
 use crate::simulation::cluster::Response;
@@ -212,6 +213,7 @@ impl Canaries {
             let Response::Received(Err(error)) = response.await else {
                 return;
             };
+            self.world().counters.allow(Allowance::WriteAfterWrongDate);
             if attempt == WRITE_ATTEMPTS {
                 let problem = format!("{} is not writable with correct clocks: {error}", canary.key);
                 self.world().journal.fail(problem);

@@ -17,6 +17,7 @@ use super::config::forced::Choice;
 use super::lifecycle::EXPIRING;
 use super::records::counters::BLOCK_DELETED;
 use super::records::journal::scope;
+use crate::allowances::Allowance;
 use crate::history::{Condition, Outcome};
 use crate::stored;
 use canaries::Canaries;
@@ -127,6 +128,7 @@ async fn write_every_key(world: &World) {
                 let problem = format!("not writable with correct clocks, through node {node}: {outcome:?}");
                 world.journal.fail_key(path.name(), problem);
             }
+            world.counters.allow(Allowance::WriteAfterWrongDate);
         }
     }
 }

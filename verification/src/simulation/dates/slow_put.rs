@@ -14,6 +14,7 @@ use trellis_s3api::store::{GetObject, ObjectStore, PutObject};
 
 use super::canaries::{Canaries, origin};
 use super::fail_early_deletion;
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::clients::session::download;
 use crate::simulation::cluster::Response;
@@ -77,7 +78,8 @@ impl SlowPut {
                 let problem = format!("the key of a slow PUT is not writable with correct clocks: {error}");
                 return world.journal.fail(problem);
             }
-            Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => return,
+            Response::Received(Err(_)) => return world.counters.allow(Allowance::WriteAfterWrongDate),
+            Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
         let read = world.cluster.send(self.node, None, |store| async move {
             download(

@@ -38,4 +38,5 @@ fn limit_bandwidth(world: &World, bytes_per_s: u64) {
 pub(super) fn unmount(world: &World, node: usize) {
     (world.journal).log_fault(format!("the block disk of node {node} is unmounted"));
     world.cluster.set_mounted(node, false);
+    world.counters.count("disasters: a block disk was unmounted");
 }

@@ -371,6 +371,7 @@ impl Disasters<'_> {
                 .log_fault(format!("node {node} is restored from a backup"));
             world.cluster.restore(node, backup);
         }
+        world.counters.count("disasters: nodes were restored");
         world.cluster.removals().record_disaster();
         nodes.iter().for_each(|node| world.cluster.start(*node));
     }

@@ -17,6 +17,7 @@ use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::{CompleteUpload, CopyObject, GetObject, NewUpload, ObjectStore, PartTarget};
 use trellis_store::ClusterStore;
 
+use crate::allowances::Allowance;
 use crate::simulation::config::forced::Choice;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::lasting::keys::{Key, Kind, Write, origin, send};
@@ -254,9 +255,15 @@ impl TrackedKey {
                     found.len(),
                     self.key
                 )),
-                Ok(Some(_)) => world.counters.count("disasters: a read returned data"),
-                Ok(None) => {}
-                Err(_) => world.counters.count("disasters: a read failed"),
+                Ok(found) => {
+                    world
+                        .counters
+                        .add("disasters: a read returned data", found.is_some().into());
+                    let is_latest = found.as_ref() == writes.last().map(|write| &write.body);
+                    let is_unchecked = found.is_none() || version.is_none() && !is_latest;
+                    world.counters.allow_if(is_unchecked, Allowance::DisasterRevertedKey);
+                }
+                Err(_) => world.counters.allow(Allowance::LostDataUnreadable),
             }
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use trellis_cluster::{ElectError, ElectionResult, Layouts};
 use trellis_spec::flaw::Sound;
-use trellis_spec::layout::{Layout, LayoutVersion, Member};
+use trellis_spec::layout::{Layout, LayoutVersion, Member, successor};
 
 use super::moment;
 use crate::simulation::config::forced::Choice;
@@ -179,7 +179,24 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
         forced: None,
         ..newest.clone()
     };
-    Some(scheme.apply(world, newest, next))
+    Some(with_proof(newest, &scheme.apply(world, newest, next)))
+}
+
+/// Turns a layout with arbitrary owners into one that proves its optimality, as nodes expect of an elected layout.
+///
+/// Each partition is barred to all other nodes, so the solver has only this placement to choose from.
+pub(super) fn with_proof(newest: &Layout, drawn: &Layout) -> Layout {
+    let barred = drawn.row_partitions().map(|partition| {
+        let members = drawn.members.iter().map(|member| member.id);
+        (partition, members.filter(|id| !drawn.holds(*id, partition)).collect())
+    });
+    let proven = successor(newest, drawn.requirements(), barred.collect()).expect("the drawn placement is valid");
+    let has_drawn_owners = |partition| proven.replicas(partition) == drawn.replicas(partition);
+    assert!(drawn.row_partitions().all(has_drawn_owners));
+    Layout {
+        forced: drawn.forced.clone(),
+        ..proven
+    }
 }
 
 /// Marks the nodes without partitions as offline, so that they do not vote on the next layout.

@@ -130,12 +130,13 @@ fn replacing_layout(world: &World, knowledge: &Knowledge) -> Option<Layout> {
         }
         positions
     };
-    Some(Layout {
+    let next = Layout {
         version: newest.version.next(),
         previous: newest.hash(),
         assignment: newest.assignment.iter().map(new_positions).collect(),
         members: members.clone(),
         forced,
         ..newest.clone()
-    })
+    };
+    Some(super::relayout::with_proof(newest, &next))
 }

@@ -20,6 +20,7 @@ use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::cluster::Response;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::faults::relayout::newest_version;
+use crate::simulation::records::outages::Impairment;
 
 const PERIOD: Duration = Duration::from_secs(30);
 /// Less than a period, but enough for a node to elect a layout that it considers due.
@@ -359,6 +360,7 @@ impl Script<'_> {
         let Response::Received(Ok(())) = self.world.cluster.send(1, None, hold).await else {
             return fail(self.world, "the hold cannot be placed").map(|()| SUBJECT);
         };
+        self.world.cluster.outages().begin(Impairment::Clock(0));
         self.world.cluster.set_clock(0, YEAR_US, 0);
         stop(self.world, SUBJECT);
         self.require_blocked(|blocker| blocker == Blocker::Hold).await?;

@@ -11,6 +11,7 @@ use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Object, Row, RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
 
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::records::journal::scope;
 use crate::stored;
@@ -18,6 +19,11 @@ use crate::stored;
 /// A node's knowledge of layouts, unless it is down.
 pub(crate) fn layout_state(world: &World, node: usize) -> Option<Arc<LayoutSnapshot>> {
     Some(world.cluster.layouts(node)?.now())
+}
+
+/// Whether a node is down. It may then have dropped data for a reason that no other node knows yet.
+pub(super) fn is_excused_as_down(world: &World, node: usize) -> bool {
+    (world.counters).allow_if(!world.cluster.is_up(node), Allowance::StoppedNodeHoldsData)
 }
 
 pub(crate) fn nodes_of(world: &World, layout: &Layout, partition: Partition) -> Vec<usize> {

@@ -13,6 +13,7 @@ use trellis_spec::row::{Address, Block, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
 
 use super::disks::{ballot_of, cell, cells, layout_state};
+use crate::allowances::Allowance;
 use crate::simulation::{Feature, World};
 use crate::stored;
 
@@ -111,7 +112,8 @@ pub(crate) fn is_retained(world: &World, node: usize, partition: Partition) -> b
     layout_state(world, node).is_some_and(|state| {
         let (knowledge, me) = (&state.peer.knowledge, state.peer.me);
         let is_owner = knowledge.newest().is_some_and(|layout| layout.holds(me, partition));
-        !is_owner && damaged_partitions(knowledge, LayoutVersion::default()).contains(&partition)
+        let is_retained = !is_owner && damaged_partitions(knowledge, LayoutVersion::default()).contains(&partition);
+        world.counters.allow_if(is_retained, Allowance::RetainedAfterForce)
     })
 }
 
@@ -123,7 +125,8 @@ pub(crate) fn are_rows_retained(world: &World, node: usize, partition: Partition
         let has_reentered = knowledge.entered(me, partition).is_some_and(|latest| entered < latest);
         has_reentered && damaged_partitions(knowledge, entered).contains(&partition)
     });
-    is_earlier_tenure_retained || is_retained(world, node, partition)
+    (world.counters).allow_if(is_earlier_tenure_retained, Allowance::RetainedAfterForce)
+        || is_retained(world, node, partition)
 }
 
 fn live(cell: &Cell<Row>) -> Option<&Row> {

@@ -39,8 +39,12 @@ use trellis_spec::stamp::Stamp;
 use super::World;
 use super::records::journal::scope;
 use super::records::ledger::Acknowledged;
+use crate::allowances::Allowance;
 use crate::stored::blocks_of;
-use disks::{ballot_of, cell, cells, has_reference, layout_state, name_of, nodes_of, purge_watermark, version_of};
+use disks::{
+    ballot_of, cell, cells, has_reference, is_excused_as_down, layout_state, name_of, nodes_of, purge_watermark,
+    version_of,
+};
 use location::{Location, stored_map};
 use pieces::{are_shares_derivable, has_share, holds_for_every_majority, pieces};
 
@@ -115,7 +119,7 @@ pub(crate) fn check_redundancy(world: &World, node_index: usize, report: &Redund
         .newest()
         .filter(|layout| layout.version == report.layout)
     else {
-        return;
+        return world.counters.allow(Allowance::OutdatedRedundancyReport);
     };
     let has_role = |node: &NodeId| layout.partitions().any(|partition| layout.holds(*node, partition));
     let mut roles = layout.members.iter().map(|member| member.id).filter(has_role);
@@ -193,7 +197,7 @@ impl Inspection {
         ) in self.ledger(world, layout)
         {
             self.check_majority(world, partition, &row, &acked);
-            if !has_moved {
+            if !world.counters.allow_if(has_moved, Allowance::MovedRowOnQuorum) {
                 self.check_synced(world, partition, &row, &acked);
                 self.check_dropped(world, partition, &row, &acked);
             }
@@ -293,7 +297,7 @@ impl Inspection {
             // dropped the row, so nothing is checked.
             if let Some(last_layout) = self.holders.remove(&holder) {
                 world.counters.count("a former owner dropped a row");
-                if last_layout == state.newest() {
+                if !(world.counters).allow_if(last_layout != state.newest(), Allowance::DropUnchecked) {
                     self.check_new_owners(world, node, &state, partition, row, acked);
                 }
             }
@@ -359,8 +363,7 @@ impl Inspection {
             let Some(oldest) = self.oldest(partition) else { continue };
             let (version, replicas) = (oldest.version, nodes_of(world, oldest, partition));
             let holders = replicas.iter().filter(|node| {
-                let is_down = !world.cluster.is_up(**node);
-                is_down
+                is_excused_as_down(world, **node)
                     || has_reference(world, **node, partition, block, current.version)
                         && has_share(world, oldest, **node, block.name)
             });
@@ -382,6 +385,7 @@ impl Inspection {
             }
             for (node, version) in self.synced_nodes(world, partition) {
                 let last_synced = self.last_layout_with_sync(partition, version);
+                world.counters.allow_if(last_synced < version, Allowance::SkippedSync);
                 let is_due = current.acked.newest_layout < last_synced && world.cluster.is_up(node);
                 let layout = (self.newest.as_ref()).and_then(|state| state.peer.knowledge.layout(version));
                 if is_due && !has_share(world, layout.unwrap_or(newest), node, block.name) {
@@ -473,7 +477,7 @@ impl Inspection {
         };
         match cell(world, node, partition, entered, row).filter(|cell| cell.accepted.is_some()) {
             Some(cell) => ballot_of(&cell) >= ballot_min,
-            None => !world.cluster.is_up(node) || purge_watermark(world, node, partition, entered) >= ballot_min,
+            None => purge_watermark(world, node, partition, entered) >= ballot_min || is_excused_as_down(world, node),
         }
     }
 

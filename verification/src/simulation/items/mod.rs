@@ -17,6 +17,7 @@ use super::config::forced::Choice;
 use super::faults::{inject, relayout};
 use super::records::reporter::Reporter;
 use super::relays::is_only_relay;
+use crate::allowances::Allowance;
 use crate::k2v::{self, ClientPlan, Log};
 use backend::SimulatedBackend;
 
@@ -72,10 +73,9 @@ impl Items {
         self.verifier().with_waiting_polls(faults).await
     }
 
-    /// Writes and reads an item through a node, and returns whether both succeeded. The first K2V write raises the data
-    /// format, which needs every node, so this does nothing until a write has been acknowledged.
+    /// Writes and reads an item through a node, and returns whether both succeeded.
     pub(super) async fn write_once(&self, node: usize) -> bool {
-        !self.log.has_acknowledged_write() || self.session(WaitMode::Forever, Some(node)).write_once().await
+        self.session(WaitMode::Forever, Some(node)).write_once().await
     }
 
     /// Checks the replicas and the items. Full redundancy must have been reported, and no item read since the faults.
@@ -108,10 +108,14 @@ impl Items {
         for (event, times) in log.events() {
             world.counters.add(event, times);
         }
+
         // The error counts twice, because one node's clock dates a tombstone and another's measures its age.
         let clock_error = 2 * inject::clock_error_max(&world.params);
         let purge_age = Duration::from_secs(world.params.limits.tombstone_age_s).saturating_sub(clock_error);
         let problems = log.problems(purge_age).into_iter();
+        world
+            .counters
+            .add(Allowance::PurgedDeletion.counter(), log.items_that_need_a_purge());
         problems
             .map(|problem| format!("{}\n{}", problem.description, reporter.faults_until(problem.time)))
             .collect()

@@ -19,6 +19,7 @@ use trellis_s3api::store::{GetObject, ObjectAddress, ObjectStore, Origin, PutObj
 use trellis_store::ClusterStore;
 
 use super::Loss;
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::busy::first_page;
 use crate::simulation::clients::session::{caller, download};
@@ -151,6 +152,7 @@ impl Key {
             Ok(write) => self.writes.push(write),
             Err(error) => {
                 world.counters.count("lasting: a write failed");
+                world.counters.allow(Allowance::FailedRequest);
                 self.failed.push(body);
                 return Err(format!("{self}: {error}"));
             }
@@ -166,7 +168,9 @@ impl Key {
         for (version, expected) in [(None, last)].into_iter().chain(versions) {
             match send(world, node, |store| self.clone().get(store, version.clone())).await {
                 Ok(found) if found.as_ref() == expected => {}
-                Ok(Some(found)) if version.is_none() && self.failed.contains(&found) => {}
+                Ok(Some(found)) if version.is_none() && self.failed.contains(&found) => {
+                    world.counters.allow(Allowance::FailedWriteTookEffect);
+                }
                 Ok(found) => {
                     let start = |body: &Bytes| body.slice(..body.len().min(8));
                     let (found, expected) = (found.as_ref().map(start), expected.map(start));
@@ -176,6 +180,7 @@ impl Key {
                 }
                 Err(_) if self.loss.is_some() && expected == last => {
                     world.counters.count("lasting: a read of a lost row failed");
+                    world.counters.allow(Allowance::LostDataUnreadable);
                 }
                 Err(error) => return Err(format!("{self}, version {version:?}: {error}")),
             }

@@ -24,6 +24,7 @@ use super::inspection::disks::nodes_of;
 use super::operator::eventually;
 use super::shares::{self, convergence};
 use super::{World, collection};
+use crate::allowances::Allowance;
 use keys::Key;
 use plan::BLOCK_BYTES;
 use workload::Workload;
@@ -153,6 +154,7 @@ impl<'a> Lasting<'a> {
             self.log(format!(
                 "node {node} has space for {rows} bytes of rows and {blocks} of blocks"
             ));
+            world.counters.count("lasting: a disk was small");
             cluster.row_disk(node).set_headroom(rows);
             let disk = cluster.block_disk(node);
             disk.set_capacity(disk.names().len() as u64 * BLOCK_BYTES + blocks);
@@ -257,7 +259,7 @@ impl<'a> Lasting<'a> {
         }
         _ = self.workload.read(None, |key| key.loss.is_some()).await;
         self.workload.delete(Key::needs_operator).await?;
-        if has_space && !self.is_stalled() {
+        if has_space && !(self.world.counters).allow_if(self.is_stalled(), Allowance::StalledReplacement) {
             self.workload.await_writes().await?;
             if self.dead.and(self.full_node()).is_some() {
                 self.world
@@ -337,7 +339,8 @@ impl<'a> Lasting<'a> {
         let names: Vec<String> = lost.map(|key| key.name.clone()).collect();
         self.workload.delete(is_deletable).await?;
         self.await_reads(|key| names.contains(&key.name)).await?;
-        if self.workload.keys.iter().all(|key| key.loss.is_none()) {
+        let has_lost_lock = self.workload.keys.iter().any(|key| key.loss.is_some());
+        if !world.counters.allow_if(has_lost_lock, Allowance::LostLockKeptVersion) {
             self.log("the operator waits for full redundancy".to_owned());
             self.request_scrubs();
             redundancy::verify(world).await;

@@ -143,15 +143,7 @@ impl Requester {
                 .map(|written| (written.info, written.token))
         });
         let (response, token) = response.await;
-        let outcome = match response {
-            // The current version can be deleted between the lookup and the change.
-            Response::Received(Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. })) => Outcome::Failed {
-                reason: "there was no object to tag".to_owned(),
-            },
-            response @ (Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned) => {
-                self.read_outcome(path, response.map(|info| (info, None)))
-            }
-        };
+        let outcome = self.read_outcome(path, response.map(|info| (info, None)));
         self.record(path, call, get(path), &outcome, token);
         outcome
     }

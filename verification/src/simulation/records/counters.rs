@@ -7,6 +7,7 @@ use std::sync::Arc;
 use trellis_locks::Mutex;
 use trellis_store::assembly::GcRound;
 
+use crate::allowances::Allowance;
 use crate::history::Condition;
 
 /// The event that counts the blocks that the garbage collector deleted.
@@ -20,6 +21,25 @@ impl Counters {
     /// Counts one occurrence of an event.
     pub fn count(&self, event: &'static str) {
         self.add(event, 1);
+    }
+
+    /// Counts one use of an allowance.
+    pub(crate) fn allow(&self, allowance: Allowance) {
+        self.count(allowance.counter());
+    }
+
+    /// Counts one use of an allowance if a check has needed it, and returns `is_needed`.
+    pub(crate) fn allow_if(&self, is_needed: bool, allowance: Allowance) -> bool {
+        if is_needed {
+            self.allow(allowance);
+        }
+        is_needed
+    }
+
+    /// The allowances that were never used.
+    pub fn unreached_allowances(&self) -> Vec<Allowance> {
+        let all = Allowance::ALL.iter().copied();
+        all.filter(|allowance| self.get(allowance.counter()) == 0).collect()
     }
 
     /// Counts a failed precondition, by its kind.
@@ -67,7 +87,7 @@ impl Counters {
 
     /// How often an event occurred.
     pub fn get(&self, event: &str) -> u64 {
-        self.counts().get(event).copied().unwrap_or(0)
+        self.0.lock().get(event).copied().unwrap_or(0)
     }
 
     /// All counts, by event name.

@@ -2,6 +2,7 @@
 
 pub(super) mod counters;
 pub(super) mod coverage;
+pub(super) mod errors;
 pub(super) mod journal;
 pub(super) mod ledger;
 pub(super) mod outages;

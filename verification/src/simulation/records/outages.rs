@@ -15,6 +15,8 @@ pub(crate) enum Impairment {
     Network,
     /// Some links of a node are cut or delayed.
     Links(usize),
+    /// The connections of a node are reset during a request.
+    Cut(usize),
     /// A node has just started, so its peers may not have accepted it yet.
     Start(usize),
     /// A disk of a node is full, failing or corrupt.
@@ -50,11 +52,16 @@ impl Outages {
         let concerns_node = |impairment: &Impairment| match *impairment {
             Impairment::Network => true,
             Impairment::Links(other) | Impairment::Start(other) | Impairment::Disk(other) => other == node,
-            Impairment::Clock(other) | Impairment::Secret(other) => other == node,
+            Impairment::Clock(other) | Impairment::Secret(other) | Impairment::Cut(other) => other == node,
         };
         let ends = self.ends();
         ends.iter()
             .any(|(impairment, end)| concerns_node(impairment) && *end >= since)
+    }
+
+    /// Whether one of the selected impairments has ever begun.
+    pub(crate) fn has_had(&self, is_selected: impl Fn(Impairment) -> bool) -> bool {
+        self.ends().keys().copied().any(is_selected)
     }
 
     /// Whether the clock or the disk of this node has been faulty at any time since `since`.

@@ -51,6 +51,24 @@ impl Reporter<'_> {
         anomalies
     }
 
+    /// Describes the keys whose history is too hard for the checker. Such a history can hide any anomaly.
+    pub(crate) fn undecided(&self, verdict: &Verdict) -> Vec<String> {
+        let describe = |key: &String| {
+            let operations = KeyReport {
+                key,
+                until: u64::MAX,
+                history: self.history,
+            };
+            format!("key {key:?}: its history is undecided, because the search has reached its limit\n{operations}")
+        };
+        verdict
+            .undecided
+            .iter()
+            .take(ANOMALIES_SHOWN_MAX)
+            .map(describe)
+            .collect()
+    }
+
     /// Lists the last faults up to `until`.
     pub(crate) fn faults_until(&self, until: Duration) -> String {
         let preceding: Vec<&InjectedFault> = self.faults.iter().filter(|fault| fault.time <= until).collect();

@@ -67,6 +67,11 @@ impl BlockDisks {
         stored.filter_map(move |(file, is_missing)| (*is_missing == are_missing).then_some(*file))
     }
 
+    /// Whether a node has lost a file without noticing.
+    pub(super) fn has_unnoticed_loss(&self) -> bool {
+        (self.disks()).any(|(node, disk)| self.stored_files(node, false).any(|file| !disk.has(file)))
+    }
+
     pub(super) fn suspect(&mut self, file: BlockName) {
         self.suspects.insert(file);
     }

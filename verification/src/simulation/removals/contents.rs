@@ -16,11 +16,13 @@ use super::owners::Place;
 use super::rows::Piece;
 use super::versions::{Ground, Version, Versions};
 use super::{Removals, State};
+use crate::allowances::Allowance;
 
 impl Removals {
     /// Describes each block and row that the permanent loss of this many of the `running` nodes would destroy.
     pub(crate) fn endangered_by(&self, losses: usize, running: &BTreeSet<NodeId>) -> Vec<String> {
         let state = self.state.lock();
+        (self.counters).allow_if(state.blocks.has_unnoticed_loss(), Allowance::UnnoticedLoss);
         [
             state.endangered_blocks(losses, running),
             state.endangered_rows(losses, running),

@@ -31,6 +31,7 @@ use super::backup::LAYOUTS;
 use super::records::counters::Counters;
 use super::records::journal::Journal;
 use super::slot::Machine;
+use crate::allowances::Allowance;
 use crate::stored;
 use blocks::BlockDisks;
 use items::Items;
@@ -210,7 +211,7 @@ impl Removals {
     fn report(&self, state: &mut State, node: NodeId, kind: &'static str, subject: &str) {
         let MirroredStore { index, disaster_at, .. } = state.machines[&node];
         if disaster_at.is_some_and(|time| self.simulation.now() - time <= EVIDENCE_AGE_MAX) {
-            return self.counters.count("removals: a removal coincided with a disaster");
+            return self.counters.allow(Allowance::RemovalDuringDisaster);
         }
         let losses = state.losses.entry(kind).or_default();
         *losses += 1;

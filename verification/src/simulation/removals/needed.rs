@@ -11,8 +11,9 @@ use trellis_spec::row::BlockName;
 
 use super::blocks::{Access, pieces};
 use super::rows::Piece;
-use super::versions::{Ground, Version};
+use super::versions::{Ground, Version, Versions};
 use super::{EVIDENCE_AGE_MAX, Removals, State};
+use crate::allowances::Allowance;
 
 impl Removals {
     /// Records that a stopped single node is about to run on older rows. Its live versions stay live, although no
@@ -46,6 +47,12 @@ impl Removals {
         let is_last_copy = state.blocks.has_lost(block, file);
         if is_last_copy {
             self.counters.count("removals: the last copy of a block was checked");
+            let with_replaced = Versions {
+                includes_superseded: true,
+                ..state.versions()
+            };
+            let has_replaced_user = with_replaced.named_users(&Piece::Block(block)).len() > users.len();
+            (self.counters).allow_if(has_replaced_user, Allowance::RemovalForReplacedValue);
         }
         if is_last_copy && let Some(version) = state.readable_user(node, block, &users) {
             let subject = format!("the last intact copy of a block {block} of {}", state.describe(version));
@@ -56,6 +63,7 @@ impl Removals {
             return self.report(state, node, "a needed block", &subject);
         }
         let Some(version) = users.iter().find(|version| state.is_needed_for(node, block, version)) else {
+            (self.counters).allow_if(!users.is_empty(), Allowance::RemovalBeforeNewVersion);
             return;
         };
         self.counters.count("removals: a file of a needed block was checked");
@@ -64,6 +72,7 @@ impl Removals {
         } else if !state.has_own_share(node, block) {
             "it is an owner without a copy or its share"
         } else {
+            (self.counters).allow_if(!state.has_current_share(node, block), Allowance::RemovalOnOldKnowledge);
             return;
         };
         let version = state.describe(version);
@@ -86,6 +95,14 @@ impl State {
         let store = &self.machines[&node];
         let dropped_at = store.dropped_at.get(&block).copied().unwrap_or_default();
         self.rows.first_written_at(&version.pieces) < store.started_at.max(dropped_at)
+    }
+
+    /// Like [`Self::has_own_share`], whatever the node can know.
+    fn has_current_share(&self, node: NodeId, block: BlockName) -> bool {
+        let own_pieces = pieces(block, |file| self.blocks.is_intact(node, file));
+        let active = self.owners.layouts_of_block(block);
+        let mut shares = active.filter_map(|layout| layout.share(node, layout.block_partition_of(&block.0)));
+        shares.all(|share| own_pieces.covers(share))
     }
 
     /// Whether a node has a copy, or its share in every active layout that makes it an owner.

@@ -3,7 +3,7 @@
 //! A disaster can destroy the rows that show whether a block is used. Nodes delete only on evidence, so such a block
 //! counts as used.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Address, BlockName, BlockReference, Placement, RowKey, UploadState, VersionedKey};
@@ -13,6 +13,7 @@ use trellis_storage::fragment::common_prefix;
 use super::Removals;
 use super::rows::{Piece, RowCopy};
 use super::versions::Versions;
+use crate::allowances::Allowance;
 
 /// Decides whether data is in use.
 struct Usage<'a> {
@@ -32,12 +33,17 @@ impl Removals {
             includes_superseded: true,
             ..state.versions()
         });
-        let undecidable = references.iter().filter(|reference| usage.is_undecidable(reference));
-        let undecidable = BTreeSet::from_iter(undecidable.map(|reference| common_prefix(&reference.block)));
+        let undecidable: BTreeMap<_, _> = (references.iter())
+            .filter_map(|reference| Some((common_prefix(&reference.block), usage.lost_evidence(reference)?)))
+            .collect();
         let is_used = |block| usage.is_used(&Piece::Block(block));
         let mut files = state.blocks.files(node);
-        files.retain(|file| !undecidable.contains(common_prefix(file)));
+
         files.retain(|file| !state.rows.listed_block(*file).is_some_and(is_used));
+        files.retain(|file| {
+            let excuse = undecidable.get(common_prefix(file));
+            excuse.inspect(|allowance| self.counters.allow(**allowance)).is_none()
+        });
         files
     }
 
@@ -92,24 +98,29 @@ impl<'a> Usage<'a> {
         })
     }
 
-    /// Whether the rows that could prove the version of a reference dead are lost.
-    fn is_undecidable(&self, reference: &BlockReference) -> bool {
+    /// How the rows that could prove the version of a reference dead were lost, if they were.
+    fn lost_evidence(&self, reference: &BlockReference) -> Option<Allowance> {
         let (versions, key) = (&self.versions, &reference.owner.key);
         let is_stored = |key: &RowKey| {
             let keys = versions.rows.keys_in_all_shards(key);
             keys.iter().any(|key| self.has_live_row(key))
         };
         let has_row = is_stored(key);
-        let is_key_damaged =
-            |key: &RowKey| self.damaged_keys.contains(&object_key_of(key)) || has_row && self.is_in_lost_bucket(key);
+        let damage_of_key = |key: &RowKey| {
+            if self.damaged_keys.contains(&object_key_of(key)) {
+                return Some(Allowance::BlockOfUnreadableRow);
+            }
+            (has_row && self.is_in_lost_bucket(key)).then_some(Allowance::BlockOfLostBucket)
+        };
         if !matches!(reference.owner.placement, Placement::Upload(_)) {
-            return is_key_damaged(key);
+            return damage_of_key(key);
         }
         let upload = versions.rows.upload_of(key);
         let has_absent_row = !has_row || upload.is_some_and(|upload| !is_stored(upload));
-        upload.is_some_and(is_key_damaged)
-            || versions.is_unreadable(key)
-            || has_absent_row && self.has_incomplete_object
+        upload
+            .and_then(damage_of_key)
+            .or_else(|| versions.is_unreadable(key).then_some(Allowance::BlockOfUnreadableRow))
+            .or_else(|| (has_absent_row && self.has_incomplete_object).then_some(Allowance::BlockOfAbsentPart))
     }
 
     /// Whether a forced layout has lost the row of this key's bucket. That is no deletion of the objects in it.

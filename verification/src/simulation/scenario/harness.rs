@@ -112,6 +112,7 @@ impl Harness {
             journal,
             ledger: Ledger::default(),
             counters,
+            errors: Default::default(),
             status_pause: Default::default(),
             retention: Default::default(),
         };

@@ -13,6 +13,7 @@ use trellis_spec::row::{Address, BlockName, BucketId, Row, RowKey, VersionId};
 use trellis_spec::shard::shard_of_row;
 use trellis_spec::share::{Pieces, REFERENCES_MAX, Share};
 
+use crate::allowances::Allowance;
 use crate::simulation::World;
 use crate::simulation::faults::relayout::newest_layout;
 use crate::simulation::inspection::disks::{nodes_of, object_of};
@@ -66,6 +67,7 @@ pub(crate) fn check(world: &World, buckets: &[BucketInfo]) -> Result<(), String>
                 ));
             }
             converted += usize::from(is_due && needed != Share::Copy);
+            (world.counters).allow_if(found != Pieces::from(needed), Allowance::DelayedConversion);
         }
     }
     world.counters.add("shares: an owner had exactly its share", converted);

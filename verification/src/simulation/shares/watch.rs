@@ -9,6 +9,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockName;
 use trellis_spec::share::Pieces;
 
+use crate::allowances::Allowance;
 use crate::simulation::clients::session::ObjectPath;
 use crate::simulation::collection::may_retain;
 use crate::simulation::faults::replacement::VICTIM;
@@ -68,7 +69,10 @@ impl Watch {
             let owners = oldest.replicas(partition);
             let found = Vec::from_iter(owners.iter().map(|id| match world.cluster.index_of(*id) {
                 Some(node) if is_known(node) => watched.seen[id],
-                Some(_) | None => Pieces::COPY,
+                Some(_) | None => {
+                    world.counters.allow(Allowance::StoppedNodeHoldsData);
+                    Pieces::COPY
+                }
             }));
             let problem = if !holds_for_every_majority(&found, Pieces::decodes) {
                 "cannot decode"

@@ -8,6 +8,7 @@ use trellis_locks::Mutex;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::versioning::Versioning;
 
+use crate::allowances::Allowance;
 use crate::history::Condition;
 use crate::history::versions::{self, Action, Content, Id, KeyHistory, Operation, Outcome, Source, Span, Violation};
 use crate::k2v::nanos;
@@ -131,7 +132,8 @@ impl Log {
         let state = self.state.lock();
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let mut operations = key.into_iter().flat_map(|(_, operations)| operations);
-        operations.any(|operation| removes_within(operation, version, Span { start, end }))
+        let is_removed = operations.any(|operation| removes_within(operation, version, Span { start, end }));
+        (self.world.counters).allow_if(is_removed, Allowance::DownloadOutlastedGrace)
     }
 
     /// Describes the first violation of each key.
@@ -147,6 +149,7 @@ impl Log {
                 clock_error: nanos(inject::clock_error_max(params)),
                 has_wrong_clocks: params.has(Feature::WrongClocks),
             };
+            versions::allowances(&history).for_each(|allowance| self.world.counters.allow(allowance));
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
             let (operations, faults) = (

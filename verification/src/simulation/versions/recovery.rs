@@ -18,6 +18,7 @@ use trellis_spec::shard::{ShardMap, shard_of_row};
 use super::buckets::{Buckets, LIFECYCLE_ACTIONS, OPERATOR};
 use super::requests::id_of;
 use super::{Requester, Workload};
+use crate::allowances::Allowance;
 use crate::history::versions::{Id, Outcome};
 use crate::simulation::clients::session::{ObjectPath, WaitMode};
 use crate::simulation::cluster::Response;
@@ -268,8 +269,10 @@ impl Verifier<'_> {
                 let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table)) && is_own(&key);
                 // Rows that no shard map points to are ignored. If the move of a key range was abandoned and the
                 // destination shard never learned that, the shard keeps its copies.
-                if let Some(accepted) = accepted
-                    .filter(|accepted| is_object && !is_unrouted(&maps, &key) && accepted.content.live().is_some())
+                let is_abandoned =
+                    || (self.world.counters).allow_if(is_unrouted(&maps, &key), Allowance::AbandonedMoveLeftRows);
+                if let Some(accepted) =
+                    accepted.filter(|accepted| is_object && accepted.content.live().is_some() && !is_abandoned())
                 {
                     return Some(format!(
                         "node {node} stores the row {} ({accepted:?})",
