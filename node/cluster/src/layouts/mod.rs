@@ -28,7 +28,7 @@ use trellis_env::tags::table::LAYOUTS;
 use trellis_spec::layout::Member;
 use trellis_spec::layout::{
     Announcement, AnnouncementSet, Contradiction, Decree, Knowledge, Layout, LayoutDelta, LayoutHash, LayoutUpdate,
-    LayoutVersion, Partition, View, apply_update, serve_elector,
+    LayoutVersion, Partition, View, apply_update, check_next_layout, serve_elector,
 };
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
@@ -175,8 +175,15 @@ impl LayoutSnapshot {
 
     /// Logs a layout that is not optimal. It is used anyway, because all nodes must follow the elected layout.
     fn log_if_not_optimal(&self, layout: &Layout) {
-        if let Err(violation) = layout.check(self.predecessor(layout)) {
+        let predecessor = self.predecessor(layout);
+        if let Err(violation) = layout.check(predecessor) {
             let version = layout.version.0;
+            if predecessor.is_some_and(|predecessor| check_next_layout(predecessor, layout).is_ok()) {
+                return tracing::info!(
+                    version,
+                    "a replacement has kept the placement, although another may have more capacity"
+                );
+            }
             tracing::error!(
                 version,
                 %violation,
