@@ -6,6 +6,7 @@
 
 mod address;
 mod annotation;
+pub mod attribute;
 mod blob;
 mod control;
 mod extended;

@@ -138,13 +138,20 @@ impl version::Condition<Object> for ObjectChange {
 
     fn amend(&self, object: &Object) -> Option<Object> {
         let mut changed = self.holds(Some(object)).then(|| object.clone())?;
+        self.change_headers(&mut changed);
+        Some(changed)
+    }
+}
+
+impl ObjectChange {
+    /// Sets and removes the headers, whatever the conditions.
+    pub(super) fn change_headers(&self, object: &mut Object) {
         for (name, value) in &self.headers {
             match value {
-                Some(value) => changed.headers.insert(name.clone(), value.clone()),
-                None => changed.headers.remove(name),
+                Some(value) => object.headers.insert(name.clone(), value.clone()),
+                None => object.headers.remove(name),
             };
         }
-        Some(changed)
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Clause {
     /// [`Command::Amend`](super::Command::Amend) pins the version instead of changing its payload. The version can be a
     /// delete marker.
     Pin,
+    /// The command fails its precondition, and settles the row. No earlier proposal for the row can take effect later.
+    Settle,
 }
 
 impl Clause {
@@ -48,6 +50,7 @@ impl Clause {
     pub fn permits<P: Value, R: Rules>(self, version: &Version<P>) -> bool {
         match self {
             Clause::None | Clause::Pin => true,
+            Clause::Settle => false,
             Clause::IfUnpinned => {
                 let is_null = version.id == VersionId::Null && !R::has_flaw(Flaw::ReplacedNullLosesPin);
                 version.is_legacy() || !(is_null || version.revision & PINNED != 0)

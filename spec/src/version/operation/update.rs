@@ -9,6 +9,7 @@ use crate::register::{self, Accepted, Conditional, ConditionalOutcome, Value};
 use crate::stamp::Stamp;
 use crate::version::change::{Update, UpdateKind};
 use crate::version::command::{Command, Condition, Outcome, Step};
+use crate::version::pin::Clause;
 use crate::version::row::{RowId, Version, VersionId, op_id, version_in};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
@@ -17,7 +18,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn update(&mut self, row: RowId, kind: UpdateKind<P, C>) -> Step<P> {
         // A conditional PUT that is ordered before this update may have written its null version to only a minority.
         let is_null = row == RowId::Version(VersionId::Null);
-        let settles_refusals = is_null && kind.is_from_client() && !R::has_flaw(Flaw::NullRefusalUnsettled);
+        let settles_null = is_null && !R::has_flaw(Flaw::NullRefusalUnsettled);
+        let settles_refusals = kind.is_from_client() && (settles_null || self.clause == Clause::Settle);
         let change = Update {
             kind,
             clause: self.clause,

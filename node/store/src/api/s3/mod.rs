@@ -190,7 +190,7 @@ impl ObjectStore for ClusterStore {
         change: InternalMetadataChange,
     ) -> Result<Written, StoreError> {
         let object = ObjectRef::parse(object)?;
-        self.objects.change_headers(origin, object, &change).await
+        self.objects.change_headers(origin, object, change).await
     }
 
     async fn change_lock(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::object::import::LAST_MODIFIED;
 use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectPart, Timestamp};
+use trellis_spec::row::attribute::MARK_PREFIX;
 use trellis_spec::row::{Object, Upload};
 
 use super::import::IMPORTED_MS;
@@ -44,7 +45,10 @@ pub fn to_metadata(headers: &Headers) -> Metadata {
             .find(|(standard_name, _, _)| standard_name == name)
         {
             *get_mut(&mut metadata) = Some(value.clone());
-        } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL_HEADERS.contains(&name.as_str()) {
+        } else if !name.starts_with(CHECKSUM_PREFIX)
+            && !name.starts_with(MARK_PREFIX)
+            && !INTERNAL_HEADERS.contains(&name.as_str())
+        {
             metadata.internal.insert(name.clone(), value.clone());
         }
     }

@@ -143,8 +143,8 @@ fn reads_listings_and_tag_changes_finish_beside_steady_writers() {
         if_match: Some(EtagSet::Any),
         ..WriteCondition::none()
     };
-    for (seed, versioning) in (6..12).zip(MODES.into_iter().cycle()) {
-        let condition = if seed < 9 {
+    for (seed, versioning) in (0..6).zip(MODES.into_iter().cycle()) {
+        let condition = if seed < 3 {
             WriteCondition::none()
         } else {
             if_present.clone()
@@ -167,7 +167,7 @@ fn reads_listings_and_tag_changes_finish_beside_steady_writers() {
                 .iter()
                 .all(|(successes, failures)| *successes > 0 && *failures == 0);
             let has_progress = writes.iter().any(|(successes, _)| *successes > 0);
-            assert!(are_unharmed || (seed >= 9 && has_progress), "seed {seed}: {writes:?}");
+            assert!(are_unharmed || (seed >= 3 && has_progress), "seed {seed}: {writes:?}");
         });
     }
 }
