@@ -90,16 +90,6 @@ impl Buckets {
         }
     }
 
-    /// The error for a write to a bucket that has been deleted. `stamp` is the lowest ballot that the write may have
-    /// used. If a reader may have seen the write, the outcome is reported as unknown instead of as a failure.
-    #[boxed]
-    pub(crate) async fn deleted_write_error(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
-        match self.coordinator.may_have_been_read(target, stamp).await {
-            true => StoreError::OutcomeUnknown,
-            false => self.deleted_error(bucket).await,
-        }
-    }
-
     /// Opens the gate of an active bucket, first undoing an abandoned deletion. Returns `None` while a deletion is in
     /// progress.
     async fn reopen(&self, bucket: &BucketInfo) -> Result<Option<BucketStatus>, StoreError> {

@@ -1,31 +1,19 @@
 //! Reads of rows, and unconditional writes of internal rows.
 
-use std::time::Duration;
-
 use trellis_env::boxed;
 use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
-use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::register::{
-    Accepted, Content, Fetch, OpId, Read, ReadOutcome, Reply, Request, Write, WriteMode, WriteOutcome,
-};
+use trellis_spec::register::{Accepted, Content, Fetch, OpId, Read, ReadOutcome, Write, WriteMode, WriteOutcome};
 use trellis_spec::row::{Address, BucketId, Row, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::StorageFault;
 
 use crate::common::keyspace::CellsError;
 use crate::coordinator::quorum::hold::Hold;
-use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
 use crate::replica::fencing::CORRUPT_ROW;
-
-/// The outcome of a write can be determined from the replicas only for the tombstone age divided by this number. The
-/// row may be deleted as soon as it is written, and replicas accept a purge after half the age by their own clocks,
-/// which may be skewed.
-const TOMBSTONE_AGE_DIVISOR: u64 = 4;
 
 /// Why an operation on rows failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -170,43 +158,6 @@ impl Coordinator {
             hold: None,
         };
         self.read_at(place, row, fetch).await
-    }
-
-    /// Whether any read may have returned a value of this row with the stamp `from` or a later one.
-    ///
-    /// If a value was returned, a majority holds it or a newer one. This method writes nothing back and ignores the
-    /// gate, so it works for the rows of a deleted bucket.
-    pub async fn may_have_been_read(&self, target: &Target, from: Stamp) -> bool {
-        let max_age_us = self.limits.tombstone_age_us() / TOMBSTONE_AGE_DIVISOR;
-        if self.env.clock.wall_us().saturating_sub(from.time) > max_age_us {
-            return true;
-        }
-        let place = self.place_at(&target.address);
-        let read = || Call::Row {
-            key: target.address.key.clone(),
-            gate: None,
-            request: Request::Read(Fetch::Metadata),
-        };
-        let requests = place.sets.members().into_iter().map(|node| (node, read()));
-        let is_older = |call_reply| {
-            if let CallReply::Row { reply, .. } = call_reply
-                && let Reply::Row { accepted, .. } = reply
-            {
-                Some(accepted.is_none_or(|value| value.ballot < from))
-            } else {
-                None
-            }
-        };
-        let have_only_older = |replies: &Replies<bool>| {
-            let is_counted = |node| replies.get(&node) == Some(&true);
-            place.sets.has_quorum(is_counted)
-        };
-        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
-        let is_enough = |replies: &Replies<bool>| replies.values().any(|older| !older) || have_only_older(replies);
-        let replies = self
-            .poll(&place, Lane::Control, requests, timeout, is_older, is_enough)
-            .await;
-        !have_only_older(&replies)
     }
 
     #[boxed]

@@ -130,6 +130,8 @@ struct Driver<'a> {
     promises: PromiseOrder,
     /// The command, if it only reads and can therefore start again.
     reread: Option<KeyCommand>,
+    /// Whether the command changes or deletes an existing version.
+    changes_version: bool,
     /// The number of retries after which the operation is abandoned, and counts as completed.
     retries_max: u32,
     stamp: Stamp,
@@ -192,6 +194,7 @@ impl Coordinator {
             hold: hold.as_ref(),
             escalation: Escalation::new(is_holding),
             reread,
+            changes_version: matches!(contended_row, Some(RowId::Version(_))),
             ..Driver::new(self, target, operation, place, options)
         };
         driver.run().await
@@ -272,6 +275,7 @@ impl<'a> Driver<'a> {
             escalation: Escalation::default(),
             promises: PromiseOrder::default(),
             reread: None,
+            changes_version: false,
             retries_max: u32::MAX,
             options,
             stamp: Stamp::ZERO,
@@ -436,6 +440,9 @@ impl<'a> Driver<'a> {
         let result = self.quorum.finish(outcome);
         let rejections = result.rejections;
         let outcome = match result.outcome {
+            // The gates closed after the promises, so a minority may hold the change. The caller repeats a gated command if
+            // the bucket is still active, which could undo a later change of the version.
+            KeyOutcome::Gated if self.changes_version => Err(ClusterError::Unknown),
             KeyOutcome::Gated => Err(ClusterError::Gated),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if rejections.by_all => Err(rejections.or_no_quorum()),
             KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),

@@ -216,7 +216,7 @@ impl AccessKeys {
         );
         let result = self
             .coordinator
-            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .write_once(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await;
         let id = new_key.id.0.clone();
         result

@@ -27,11 +27,9 @@ use trellis_spec::register::{Accepted, Content, Fetch, OpId};
 use trellis_spec::row::{
     Base, Guard, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId, VersionedKey,
 };
-use trellis_spec::stamp::Stamp;
 use trellis_spec::upload::{AbortStep, FenceOutcome, state_after_fence};
 
 use crate::buckets::Buckets;
-use crate::buckets::gate::BucketStatus;
 use crate::buckets::quota::Quotas;
 use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
@@ -110,17 +108,13 @@ impl Uploads {
         };
         let target = BucketIndex::of(bucket).upload(key, id);
         let content = Content::Value(upload_row(upload));
-        let start_stamp = self.coordinator.stamp(Stamp::ZERO);
         match self
             .coordinator
-            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .write_once(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
         {
             Ok(_) => Ok(format_upload_id(id)),
-            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(bucket).await? {
-                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(bucket, &target, start_stamp).await),
-                BucketStatus::Active => Err(StoreError::OutcomeUnknown),
-            },
+            Err(ClusterError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
             Err(error) => Err(write_failed(error)),
         }
     }

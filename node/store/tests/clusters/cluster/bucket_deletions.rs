@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::Target;
 use trellis_env::simulation::Simulation;
 use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
@@ -14,22 +13,12 @@ use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::versions::DeleteObject;
 use trellis_spec::register::Request;
-use trellis_spec::row::{Address, BucketId};
 use trellis_spec::stamp::Stamp;
 
 use super::{Cluster, origin};
 use crate::fixtures::key;
 
 impl Cluster {
-    /// The address of an object's row, and of the gate that guards it.
-    fn target(&self, name: &str) -> Target {
-        let id = BucketId(self.bucket.id.0);
-        Target {
-            address: Address::object(id, 1, name.as_bytes()),
-            gate: Some(Address::gate(id, 0).key),
-        }
-    }
-
     /// The keys in a listing. Empty once the bucket is deleted.
     async fn list(&self, node: usize) -> Vec<String> {
         let scan = Scan::first_page("", 100);
@@ -58,35 +47,6 @@ impl Cluster {
         }
         panic!("the bucket was not deleted");
     }
-}
-
-#[test]
-fn may_have_been_read_is_true_unless_a_majority_rules_it_out() {
-    Simulation::run(31, |simulation| async move {
-        let cluster = Cluster::three_nodes(&simulation).await;
-        let body = Bytes::from_static(b"body");
-        let new_stamp = |node: usize| cluster.nodes[node].coordinator.stamp(Stamp::ZERO);
-        let (written_row, other_row) = (cluster.target("written"), cluster.target("other"));
-        let before = new_stamp(1);
-        cluster.put(0, "written", &body).await.unwrap();
-        // After this delay, a new ballot is greater than that of any earlier write.
-        simulation.sleep(Duration::from_millis(10)).await;
-        let after = new_stamp(1);
-        let coordinator = &cluster.nodes[1].coordinator;
-        assert!(coordinator.may_have_been_read(&written_row, before).await);
-        assert!(!coordinator.may_have_been_read(&written_row, after).await);
-        assert!(!coordinator.may_have_been_read(&other_row, before).await);
-        cluster.nodes[2].process.crash();
-        assert!(
-            !coordinator.may_have_been_read(&other_row, before).await,
-            "two of three suffice"
-        );
-        cluster.nodes[0].process.crash();
-        assert!(
-            coordinator.may_have_been_read(&other_row, before).await,
-            "one of three cannot rule it out"
-        );
-    });
 }
 
 #[test]
