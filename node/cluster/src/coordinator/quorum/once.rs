@@ -239,13 +239,16 @@ impl<'a> OnceQuorum<'a> {
     fn call(&mut self, member: NodeId, request: Outgoing, reservation: Option<Reservation>) {
         let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.attempt.round);
         let node = place.node_of(member);
-        let awaited = calls.silence.await_reply(node);
+        // The time of a reservation shows little about its node: it needs no flush, and can wait for a reader's hold.
         let carries_value = self.quorum.tracker.is_proposal(round);
+        let awaited = carries_value.then(|| calls.silence.await_reply(node));
         let finish = move |(reply, body): ReplyWithBody, was_lost| {
             reservation.into_iter().for_each(Reservation::forget);
             let mut received = RoundReply::with_body(round, member, reply, &body);
             received.was_lost = was_lost;
-            awaited.record_reply(carries_value && received.kind() == ReplyKind::Agreed);
+            if let Some(awaited) = awaited {
+                awaited.record_reply(received.kind() == ReplyKind::Agreed);
+            }
             received
         };
         let mut call = match request {

@@ -36,7 +36,7 @@ struct Responsiveness {
     requests: u64,
 }
 
-/// A request that is timed until this is dropped.
+/// A request with a value, which is timed until this is dropped.
 pub(super) struct AwaitedReply {
     silence: Arc<Silence>,
     node: NodeId,
@@ -83,7 +83,7 @@ impl Silence {
 }
 
 impl AwaitedReply {
-    /// Records the reply. `is_stored` is whether the node has accepted a value, and so has flushed its disk.
+    /// Records the reply. `is_stored` is whether the node has accepted the value, and so has flushed its disk.
     pub(super) fn record_reply(mut self, is_stored: bool) {
         self.is_stored = is_stored;
     }
@@ -105,7 +105,7 @@ impl Drop for AwaitedReply {
                 responsiveness.outstanding.pop_first();
             }
         } else {
-            // A rejection, a reservation or an abandoned request needs no flush, so its time is only a lower bound.
+            // A rejection needs no flush, and an abandoned request has not finished, so this is only a lower bound.
             responsiveness.latency = responsiveness.latency.max(elapsed);
         }
     }

@@ -111,6 +111,8 @@ struct DurableState {
     peer_logs: Arc<Mutex<PeerLogs>>,
     rows: MemoryDisk,
     blocks: MemoryBlockDisk,
+    /// The time that each flush of the rows takes in addition to the usual.
+    flush_delay: Duration,
 }
 
 /// One incarnation of a node, with handles for inspecting it and injecting faults.
@@ -198,8 +200,8 @@ fn start_node_with_blocks(
     } = world;
     let env = node.env();
     let flush = Flush::After {
-        least: Duration::from_micros(100),
-        most: Duration::from_millis(3),
+        least: durable.flush_delay + Duration::from_micros(100),
+        most: durable.flush_delay + Duration::from_millis(3),
     };
     let (rows, opened) = MemoryRows::open(&durable.rows, env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&durable.blocks, env.clone(), Duration::from_millis(2));

@@ -29,7 +29,7 @@ impl Cluster {
         let snapshot = DurableState {
             peer_logs: Arc::new(Mutex::new(durable.peer_logs.lock().clone())),
             rows: durable.rows.copy(),
-            blocks: durable.blocks.clone(),
+            ..durable.clone()
         };
         // Write several times, because an earlier release would mistake the commit that the restored node makes at
         // startup for the first of these writes.

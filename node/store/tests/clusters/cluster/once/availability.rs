@@ -4,9 +4,7 @@ use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::versioning::Versioning;
 
-use super::{KEY, LAN, Sites, WAN, assert_few_errors, errors};
-
-const VERSIONING_STATES: [Versioning; 3] = [Versioning::Unversioned, Versioning::Enabled, Versioning::Suspended];
+use super::{KEY, LAN, Sites, VERSIONING_STATES, WAN, assert_few_errors, errors};
 
 #[test]
 fn no_racing_put_or_delete_fails_while_all_nodes_are_up() {

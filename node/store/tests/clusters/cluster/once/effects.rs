@@ -15,7 +15,7 @@ use super::{KEY, LAN, Response, Sites, WAN, assert_few_errors, errors};
 impl Sites {
     /// Runs `writers` while `observers` clients call `observe` with a node again and again. Returns the writers'
     /// responses, and the results of each observer.
-    async fn observe_during<T>(
+    pub(super) async fn observe_during<T>(
         &self,
         writers: impl Future<Output = Vec<Response>>,
         observers: usize,

@@ -2,9 +2,11 @@
 //!
 //! This file has the fixture: nodes with default limits and clocks that differ, and clients of one key.
 
+mod attributes;
 mod availability;
 mod effects;
 mod round_trips;
+mod slow_node;
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -37,6 +39,7 @@ const WAN: Duration = Duration::from_millis(100);
 const LAN: Duration = Duration::from_millis(1);
 /// The clock error of each zone. The clocks are up to 200 ms apart.
 const CLOCK_ERRORS_US: [i64; 3] = [0, 100_000, -100_000];
+const VERSIONING_STATES: [Versioning; 3] = [Versioning::Unversioned, Versioning::Enabled, Versioning::Suspended];
 
 /// The response to a write, with the ID of its version or marker if the bucket has versioning.
 type Response = Result<Option<VersionId>, StoreError>;
