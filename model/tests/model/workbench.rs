@@ -9,6 +9,7 @@ use trellis_model::operations::value::{Key, OpIndex};
 use trellis_model::protocols::chain::CHAIN;
 use trellis_model::protocols::elastic::ELASTIC;
 use trellis_model::protocols::quorum::{ABD, Quorum};
+use trellis_model::protocols::register::TRELLIS;
 use trellis_model::workbench::guarantee::Guarantee;
 use trellis_model::workbench::measure::sheet::{self, Sheet};
 use trellis_model::workbench::measure::zones::{ZONES, Zones};
@@ -186,6 +187,14 @@ fn majority_quorum_waits_for_the_nearer_of_two_remote_nodes() {
     let [ab, ac] = [ZONES[0][1], ZONES[0][2]];
     assert_eq!(sheet.read.zones_us, [4 * ab, 4 * ab, 4 * ac]);
     assert_eq!(sheet.conditional, None);
+}
+
+#[test]
+fn trellis_write_leaves_its_zone_once_between_its_reservation_and_its_completion() {
+    let sheet = sheet(&TRELLIS);
+    let [aa, ab, ac] = ZONES[0];
+    assert_eq!(sheet.write.zones_us, [ab, ab, ac].map(|remote| 2 * (aa + remote + aa)));
+    assert_eq!(sheet.read.zones_us, [2 * ab, 2 * ab, 2 * ac]);
 }
 
 #[test]
