@@ -126,6 +126,7 @@ claim_tests! {
     derived_rows,
     replica_step,
     annotation_locks,
+    attributes,
     lifecycle,
     emptiness,
     uploads,

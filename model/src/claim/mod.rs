@@ -9,6 +9,7 @@
 //! states differs from the recorded one, because the model has then changed since it was reviewed.
 
 mod annotations;
+mod attributes;
 mod backup;
 mod c10_blocks;
 mod c11_listing;
@@ -105,6 +106,7 @@ pub fn all() -> Vec<Claim> {
         derived_rows::claim(),
         replica_step::claim(),
         annotations::claim(),
+        attributes::claim(),
         decisions::lifecycle(),
         decisions::emptiness(),
         decisions::uploads(),

@@ -53,6 +53,7 @@ impl Subject {
             Subject::ItemIndex(world) => Box::new(Searchable(world, trail::search)),
             Subject::SoleReplica(world) => Box::new(Searchable(world, trail::search)),
             Subject::Annotations(world) => Box::new(Searchable(world, trail::search)),
+            Subject::Attributes(world) => Box::new(Searchable(world, trail::search)),
             Subject::ReplicaStep(world) => Box::new(Searchable(world, trail::search)),
             Subject::DerivedRow(world) => Box::new(Searchable(world, trail::search)),
             Subject::StaleCopy(world) => Box::new(Searchable(world, trail::search)),

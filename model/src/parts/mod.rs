@@ -17,6 +17,7 @@ use crate::search::check::{self, Search};
 use crate::workbench;
 use crate::workbench::trial::{Case, Trial, Verdict};
 use crate::worlds::annotations::AnnotationWorld;
+use crate::worlds::attributes::AttributeWorld;
 use crate::worlds::blocks::{self, BlockWorld, Plan};
 use crate::worlds::causal::index::IndexWorld;
 use crate::worlds::causal::{self, CausalWorld};
@@ -69,7 +70,7 @@ pub struct Size {
     pub particulars: WorldConfig,
     /// The search strategy.
     pub search: Search,
-    /// The expected number of distinct states, if it is known.
+    /// The expected number of distinct states of an exhaustive search, if it has ever been completed.
     pub unique: Option<usize>,
     /// The duration of one earlier search, in seconds. It is informational.
     pub took_s: Option<u32>,
@@ -110,6 +111,8 @@ pub enum WorldConfig {
     SoleReplica,
     /// An annotation and the lock of its version.
     Annotations,
+    /// The tags and the ACL of an object.
+    Attributes,
     /// A corrupt row that is derived again.
     DerivedRow,
     /// A bucket that a forced layout rolls back.
@@ -164,6 +167,8 @@ pub enum Subject {
     SoleReplica(SoleReplicaWorld),
     /// An annotation and the lock of its version.
     Annotations(AnnotationWorld),
+    /// The tags and the ACL of an object.
+    Attributes(AttributeWorld),
     /// A corrupt row that is derived again.
     DerivedRow(DerivedRowWorld),
     /// A bucket that a forced layout rolls back.
@@ -251,6 +256,7 @@ impl Subject {
             | Subject::SoleReplica(_)
             | Subject::StaleCopy(_)
             | Subject::Annotations(_)
+            | Subject::Attributes(_)
             | Subject::DerivedRow(_)
             | Subject::ReplicaStep(_)
             | Subject::Lifecycle(_)
@@ -294,6 +300,7 @@ impl Size {
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
             WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception)),
             WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
+            WorldConfig::Attributes => Subject::Attributes(AttributeWorld::new(self.script, flaw)),
             WorldConfig::ReplicaStep => Subject::ReplicaStep(ReplicaStepWorld::new(self.script, flaw)),
             WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
             WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
@@ -335,6 +342,7 @@ impl Size {
             | WorldConfig::SoleReplica
             | WorldConfig::StaleCopy
             | WorldConfig::Annotations
+            | WorldConfig::Attributes
             | WorldConfig::DerivedRow
             | WorldConfig::ReplicaStep
             | WorldConfig::Lifecycle

@@ -70,6 +70,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::SoleReplica
         | WorldConfig::StaleCopy
         | WorldConfig::Annotations
+        | WorldConfig::Attributes
         | WorldConfig::DerivedRow
         | WorldConfig::ReplicaStep
         | WorldConfig::Attempts

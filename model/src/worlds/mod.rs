@@ -5,6 +5,7 @@
 //! guard of the protocol ([`rules`]), so that a claim can show that it depends on that guard.
 
 pub mod annotations;
+pub mod attributes;
 pub mod blocks;
 pub mod causal;
 pub mod date;
