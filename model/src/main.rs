@@ -64,6 +64,7 @@ enum Command {
         #[arg(long, default_value = "small")]
         size: String,
         /// Skip the sizes with more than this number of states, and exhaustive searches that have never been completed.
+        /// A random walk counts as 50 states.
         #[arg(long, value_name = "STATES")]
         skip_above: Option<usize>,
         /// The search engine. Both engines must find the same number of states.
@@ -242,12 +243,14 @@ fn matches_size(size: &Size, selector: &str) -> bool {
     }
 }
 
-/// Returns whether a size has at most `limit` states. A search for an expected violation ends early, and random
-/// walks without a recorded count are bounded, so both are within every limit.
+/// Returns whether a size has at most `limit` states. A search for an expected violation ends early, so it is within
+/// every limit.
 fn is_within(size: &Size, limit: usize) -> bool {
+    /// The typical length of a random walk.
+    const STATES_PER_WALK: usize = 50;
     match size.search {
         Search::Exhaustive | Search::Strides => size.unique.is_some_and(|states| states <= limit),
-        Search::Biased { .. } => size.unique.is_none_or(|states| states <= limit),
+        Search::Biased { walks, .. } => size.verdict() == Verdict::Broken || walks * STATES_PER_WALK <= limit,
         Search::Nearest(states) | Search::Plain(states) | Search::Walks { states, .. } => {
             size.verdict() == Verdict::Broken || states <= limit
         }

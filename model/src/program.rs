@@ -320,7 +320,6 @@ fn describe_strategy(size: &Size) -> String {
         (Search::Strides, None) => "exhaustive in strides, not yet completed".to_owned(),
         (Search::Nearest(max_states) | Search::Plain(max_states), _) => format!("nearest {max_states} states"),
         (Search::Walks { states, .. }, _) => format!("random walks over {states} states"),
-        (Search::Biased { walks, .. }, Some(visits)) => format!("{walks} biased random walks, {visits} states"),
-        (Search::Biased { walks, .. }, None) => format!("{walks} biased random walks"),
+        (Search::Biased { walks, .. }, _) => format!("{walks} biased random walks"),
     }
 }

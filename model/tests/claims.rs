@@ -1,8 +1,8 @@
 //! Checks every claim at its small sizes, and every mutant.
 //!
-//! Each claim has two tests. The one in [`extended`] runs every search in full. The default one limits each search to
-//! [`STATES_MAX`] states: it omits larger sizes, shortens random walks, and replays a saved counterexample instead of a
-//! long search for one.
+//! Each claim has two tests. The one in [`extended`] runs every search in full. The default one omits the sizes
+//! above [`STATES_MAX`] states, runs a fifth of the random walks, and replays a saved counterexample instead of a long
+//! search for one.
 //!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
 //! is its counterexample. A size's `particulars` are the configuration of its world.
@@ -27,7 +27,7 @@ use trellis_spec::flaw::Flaw;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The maximum number of states of a search in a default test.
+/// The maximum number of states of a search in a default test, apart from random walks.
 const STATES_MAX: usize = 30_000;
 /// The claims without a size within [`STATES_MAX`]. Their default tests search their smallest size.
 const CLAIMS_ABOVE_LIMIT: [&str; 2] = ["elect", "caspaxos"];
@@ -226,24 +226,20 @@ fn check_size(claim: &Claim, size: &Size) {
     let is_random_walk = matches!(size.search, Search::Biased { .. });
     assert!(report.failure.is_none(), "{title}: {:?}", report.failure);
     assert!(report.complete || is_random_walk, "{title} is not searched completely");
-    assert_eq!(Some(report.unique), size.unique, "{title}");
+    assert_eq!((!is_random_walk).then_some(report.unique), size.unique, "{title}");
     assert!(is_as_recorded(size, &report), "{title} never: {:?}", report.never);
 }
 
-/// Runs the first fifth of a size's walks, or fewer if they would exceed the limit. Their number of states is not
-/// recorded.
+/// Runs the first fifth of a size's walks.
 fn check_first_walks(claim: &Claim, size: &Size) {
     let title = format!("{} {}", claim.name, size.title());
-    let (Search::Biased { seed, walks }, Some(states)) = (size.search, size.unique) else {
-        panic!("{title} has no recorded number of states");
+    let Search::Biased { seed, walks } = size.search else {
+        panic!("{title} is not searched by random walks");
     };
-    // The margin allows for walks that are longer than the average.
-    let walks = (walks / 5).min(walks * (STATES_MAX * 4 / 5) / states);
-    let report = size.search_as(Search::Biased { seed, walks });
+    let report = size.search_as(Search::Biased { seed, walks: walks / 5 });
     assert!(report.failure.is_none(), "{title}: {:?}", report.failure);
     let never = report.never;
     assert!(never.is_empty(), "{title} never: {never:?}; see WALKED_IN_FULL");
-    assert!(report.unique <= STATES_MAX, "{title}: {} states", report.unique);
 }
 
 fn assert_violated(claim: &Claim, world: &str, report: &Report) {

@@ -14,6 +14,8 @@ SLOWDOWN_MAX = 10
 MARGIN_CPU_S = 3
 MEMORY_MAX_KIB = 8 << 20
 PROPTEST = {"PROPTEST_RNG_SEED": "1", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1"}
+# As for `trellis-model check --skip-above`.
+STATES_PER_WALK = 50
 
 
 class BaselineError(Exception):
@@ -50,8 +52,10 @@ def sizes_of(model: Path, directory: Path, states_max: int) -> list[Check]:
     for line in subprocess.check_output([model, "list"], text=True).splitlines():
         if not line.startswith(" "):
             claim = line.partition(":")[0]
-        elif (size := re.match(r" +small +(.*\)) .* (\d+) states", line)) and int(size[2]) <= states_max:
-            checks.append(Check(f"{claim} {size[1]}", [str(model), "check", claim, "--size", size[1]], directory))
+        elif size := re.match(r" +small +(.*\)) (?:.* )?(\d+) (states|biased random walks)", line):
+            states = int(size[2]) * (1 if size[3] == "states" else STATES_PER_WALK)
+            if states <= states_max:
+                checks.append(Check(f"{claim} {size[1]}", [str(model), "check", claim, "--size", size[1]], directory))
     return checks
 
 

@@ -30,18 +30,11 @@ pub(super) fn claim() -> Claim {
                 "W;DEL|W@1|LIST;LIST",
                 "strict, skipping, ABC, then BCD",
                 2_000,
-                109_901,
                 skipping_abc_then_bcd,
             )
             .took(1),
-            Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, 83_201, abc_then_bcd).took(1),
-            Size::long_walk(
-                "W;DEL|W@1|LIST;R",
-                "strict, ABC, then BCD, many walks",
-                2_475_588,
-                abc_then_bcd,
-            )
-            .took(108),
+            Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, abc_then_bcd).took(1),
+            Size::long_walk("W;DEL|W@1|LIST;R", "strict, ABC, then BCD, many walks", abc_then_bcd).took(108),
             Size::large("W;DEL|LIST;LIST", "strict", 629_663, strict),
             Size::long_breadth_first("W|W|LIST;LIST", "strict", strict),
             Size::long_breadth_first("W;DEL|W@1|LIST;R", "strict, one row a page", paged),

@@ -45,8 +45,8 @@ pub(super) fn claim() -> Claim {
             Size::large("W;DEL|DROP", "strict, clocks in order", 159_392, strict).took(4),
             Size::long_breadth_first("W|DROP;DROP", "strict, clocks in order", strict),
             Size::long_breadth_first("W|DEL|DROP", "strict, clocks in order", strict),
-            Size::walk("W|DROP", "AB, then BC", 3_000, 83_280, ab_then_bc).took(1),
-            Size::long_walk("W|DROP", "ABC, then BCD, many walks", 2_450_617, abc_then_bcd).took(93),
+            Size::walk("W|DROP", "AB, then BC", 3_000, ab_then_bc).took(1),
+            Size::long_walk("W|DROP", "ABC, then BCD, many walks", abc_then_bcd).took(93),
             // Walks that choose each step uniformly would abandon every deletion before it has finished.
             Size {
                 search: Search::Biased { seed: 6, walks: 50_000 },

@@ -25,39 +25,17 @@ pub(super) fn claim() -> Claim {
             Size::small("W|INM", "strict, one corrupt row", 20_553, corrupt_and_replaced).took(1),
             Size::small("W;W;R", "available, one corrupt row", 16_603, available).took(0),
             Size::small("W;DEL;LIST", "strict, one corrupt row", 8_694, corrupt).took(0),
-            Size::walk("W;R|W;R|INM", "available, one corrupt row", 1_500, 34_638, available).took(0),
-            Size::walk(
-                "W;W@1|DEL|LIST;LIST",
-                "available, one corrupt row",
-                1_500,
-                31_878,
-                paged,
-            )
-            .took(0),
-            Size::walk(
-                "W;R|INM;LIST",
-                "ABC, then BCD, one corrupt row",
-                1_000,
-                50_182,
-                abc_then_bcd,
-            )
-            .took(1),
-            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_259, abc_then_ade).took(1),
-            Size::walk(
-                "W;R|INM;R",
-                "ABC, then BCD, a corrupt row is pulled",
-                400,
-                20_061,
-                |world| pulled(world, abc_then_bcd),
-            ),
-            Size::walk(
-                "W;DEL;R|W",
-                "ABC, then ADE, a corrupt row is pulled",
-                400,
-                20_963,
-                |world| pulled(world, abc_then_ade),
-            ),
-            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, 38_278, |world| {
+            Size::walk("W;R|W;R|INM", "available, one corrupt row", 1_500, available).took(0),
+            Size::walk("W;W@1|DEL|LIST;LIST", "available, one corrupt row", 1_500, paged).took(0),
+            Size::walk("W;R|INM;LIST", "ABC, then BCD, one corrupt row", 1_000, abc_then_bcd).took(1),
+            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, abc_then_ade).took(1),
+            Size::walk("W;R|INM;R", "ABC, then BCD, a corrupt row is pulled", 400, |world| {
+                pulled(world, abc_then_bcd)
+            }),
+            Size::walk("W;DEL;R|W", "ABC, then ADE, a corrupt row is pulled", 400, |world| {
+                pulled(world, abc_then_ade)
+            }),
+            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, |world| {
                 once(world, corrupt_and_replaced)
             }),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),

@@ -27,25 +27,14 @@ pub(super) fn claim() -> Claim {
             Size::small("W;DEL|LIST", "strict, clocks in order", 43_209, ordered).took(1),
             Size::small("W;DEL;IM|W", "strict, object present", 117_065, object_present).took(2),
             Size::small("W;DEL;R", "A, then A again", 1_012, a_then_a).took(0),
-            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, 96_421, ab_a_ab).took(1),
-            Size::walk("W|DEL;R", "ABC, then BCD", 3_000, 139_519, abc_then_bcd).took(2),
-            Size::walk("INM|R;DEL;R", "ABC, then BCD", 3_000, 169_692, abc_then_bcd).took(3),
-            Size::walk(
-                "W|DEL;R",
-                "ABC, then BCD, syncs compare first",
-                3_000,
-                154_264,
-                |world| c6_transition::comparing_first(world, abc_then_bcd),
-            )
+            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, ab_a_ab).took(1),
+            Size::walk("W|DEL;R", "ABC, then BCD", 3_000, abc_then_bcd).took(2),
+            Size::walk("INM|R;DEL;R", "ABC, then BCD", 3_000, abc_then_bcd).took(3),
+            Size::walk("W|DEL;R", "ABC, then BCD, syncs compare first", 3_000, |world| {
+                c6_transition::comparing_first(world, abc_then_bcd)
+            })
             .took(2),
-            Size::walk(
-                "W;DEL;R",
-                "AB, then ABC, other rows too",
-                3_000,
-                120_106,
-                other_rows_purged,
-            )
-            .took(2),
+            Size::walk("W;DEL;R", "AB, then ABC, other rows too", 3_000, other_rows_purged).took(2),
             Size::small("W|DEL;R", "available, A, then A again", 7_331, |world| {
                 c6_transition::available(world, a_then_a)
             })
@@ -54,21 +43,21 @@ pub(super) fn claim() -> Claim {
                 c6_transition::available(world, a_then_b)
             })
             .took(1),
-            Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, 101_879, |world| {
+            Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, |world| {
                 c6_transition::available(world, ab_a_ab)
             })
             .took(1),
-            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, 51_059, |world| {
+            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, |world| {
                 c6_transition::once(world, available)
             }),
-            Size::walk("W;R|DEL;R|INM", "once AB-, ABC, then BCD", 1_500, 124_481, |world| {
+            Size::walk("W;R|DEL;R|INM", "once AB-, ABC, then BCD", 1_500, |world| {
                 c6_transition::once(world, abc_then_bcd)
             }),
-            Size::walk("W|DEL;R", "available, ABC, then BCD", 3_000, 141_724, |world| {
+            Size::walk("W|DEL;R", "available, ABC, then BCD", 3_000, |world| {
                 c6_transition::available(world, abc_then_bcd)
             })
             .took(1),
-            Size::walk("W;DEL|W;R", "available, ABC, then BCD", 3_000, 159_484, |world| {
+            Size::walk("W;DEL|W;R", "available, ABC, then BCD", 3_000, |world| {
                 c6_transition::available(world, abc_then_bcd)
             })
             .took(1),
@@ -88,12 +77,9 @@ pub(super) fn claim() -> Claim {
                 c6_transition::available(world, a_then_b)
             })
             .took(31),
-            Size::long_walk(
-                "W;DEL|W;R",
-                "available, ABC, ABD, ABC, many walks",
-                3_245_562,
-                |world| c6_transition::available(world, abc_abd_abc),
-            )
+            Size::long_walk("W;DEL|W;R", "available, ABC, ABD, ABC, many walks", |world| {
+                c6_transition::available(world, abc_abd_abc)
+            })
             .took(23),
             Size::large("INM|R;DEL;R", "strict, clocks in order", 977_708, ordered).took(33),
             Size::large("W;DEL|R", "A, then B", 460_919, a_then_b).took(28),
@@ -103,8 +89,8 @@ pub(super) fn claim() -> Claim {
             Size::large("W;DEL;R", "ABC, then A", None, abc_then_a),
             Size::large("W;DEL;R", "AB, A, AB", None, ab_a_ab),
             Size::large("W;DEL|R", "AB, then BC", None, ab_then_bc),
-            Size::long_walk("W|R;DEL;R", "ABC, then BCD, many walks", 2_447_217, abc_then_bcd).took(57),
-            Size::long_walk("W|R;DEL;R", "ABC, ABD, ABC, many walks", 3_129_910, abc_abd_abc).took(83),
+            Size::long_walk("W|R;DEL;R", "ABC, then BCD, many walks", abc_then_bcd).took(57),
+            Size::long_walk("W|R;DEL;R", "ABC, ABD, ABC, many walks", abc_abd_abc).took(83),
         ],
         mutants: mutants(),
     }

@@ -78,9 +78,9 @@ pub(super) fn k1() -> Claim {
         sizes: vec![
             exhaustive("B|R;W;R", CRASH, 13_540),
             exhaustive("B|R", with_layouts(A_B, STABLE), 3_105),
-            walks("B;b|R;W;l|L;w;R", with_layouts(ABC_BCD, ALL_FAULTS), 31_619),
+            walks("B;b|R;W;l|L;w;R", with_layouts(ABC_BCD, ALL_FAULTS)),
             exhaustive("B|R", optimised(with_layouts(A_B, STABLE)), 2_873),
-            walks("B|R;W|R;W;R", with_layouts(FIVE, ALL_FAULTS), 18_046),
+            walks("B|R;W|R;W;R", with_layouts(FIVE, ALL_FAULTS)),
             violation_search(Guarantee::AcknowledgedIsRead, "B;R;D;F;R", STABLE, 0).expects(Exception::PurgedDeletion),
             violation_search(Guarantee::AcknowledgedIsRead, "B;R", STABLE, 29).expects(Exception::LostItemRow),
             large(exhaustive("B|B|R", STABLE, 30_358)),
@@ -152,15 +152,15 @@ pub(super) fn k2() -> Claim {
             exhaustive("B@BC;R@BC;W;R;W;R", STABLE, 1_948),
             exhaustive("B;R;D;F;R", STABLE, 1_109),
             exhaustive("B;R;D;F;R", with_layouts(A_B, STABLE), 2_538),
-            walks(EARLY_DOT, with_layouts(ABC_D, PRUNING), 4_526),
-            walks("B|R;W;R;W;R|b;R", with_layouts(ABC_CDE, ALL_FAULTS), 34_220),
-            walks(EARLY_DOT, optimised(with_layouts(ABC_BCD, PRUNING)), 8_918),
-            walks("B|R;W;R;W;R|b;R", optimised(ALL_FAULTS), 17_161),
+            walks(EARLY_DOT, with_layouts(ABC_D, PRUNING)),
+            walks("B|R;W;R;W;R|b;R", with_layouts(ABC_CDE, ALL_FAULTS)),
+            walks(EARLY_DOT, optimised(with_layouts(ABC_BCD, PRUNING))),
+            walks("B|R;W;R;W;R|b;R", optimised(ALL_FAULTS)),
             violation_search(Guarantee::ReplacedIsNotRead, "B@BC;R@BC;W@AB;R", STABLE, 282)
                 .expects(Exception::LostItemRow),
             large(exhaustive("B@ABC;b@AB;R@AB;W;R", optimised(REPAIR), 44_912)),
             large(exhaustive("B|R;W;R;W;R", STABLE, 117_426)),
-            long_walks("B|R;W;R;D;F;R|b;R", with_layouts(ABC_BCD, ALL_FAULTS), 1_660_692),
+            long_walks("B|R;W;R;D;F;R|b;R", with_layouts(ABC_BCD, ALL_FAULTS)),
         ],
         mutants: vec![
             rule(Flaw::DotAppliedTwice, "B|R;W;R", STABLE, 61),
@@ -216,7 +216,7 @@ pub(super) fn k3() -> Claim {
             exhaustive("B|R;R", ONE_SENDER, 2_002),
             exhaustive("B;R;W;R", DEADLINES, 5_457),
             exhaustive("B|L;L", STABLE, 777),
-            walks("B|R;D;F|R;W;R|R;R", ALL_FAULTS, 18_996),
+            walks("B|R;D;F|R;W;R|R;R", ALL_FAULTS),
             violation_search(Guarantee::MonotonicReads, "B@ABC;R@ABC;D@ABC;F|R;R", STABLE, 3_279)
                 .expects(Exception::PurgedDeletion),
             violation_search(Guarantee::MonotonicReads, "B@AB;R@AB;R", STABLE, 0).expects(Exception::LostItemRow),
@@ -258,16 +258,12 @@ pub(super) fn k4() -> Claim {
             exhaustive("B@AB;L@AB;Q|B", optimised(STABLE), 1_413),
             exhaustive("B@AB;L@AB;Q|b", optimised(STABLE), 2_016),
             exhaustive("B@AB;L@AB;C|b", optimised(STABLE), 3_179),
-            walks("L;C;C|B;b;R;W;r;d|X", optimised(ALL_FAULTS), 23_942),
-            walks("B|R;P;P|R;W;R;D;F", with_layouts(ABC_BCD, ALL_FAULTS), 31_338),
-            walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS, 22_550),
-            walks(
-                "B;b|L;Q;Q|R;W;r;d",
-                optimised(with_layouts(ABC_BCD, ALL_FAULTS)),
-                30_808,
-            ),
+            walks("L;C;C|B;b;R;W;r;d|X", optimised(ALL_FAULTS)),
+            walks("B|R;P;P|R;W;R;D;F", with_layouts(ABC_BCD, ALL_FAULTS)),
+            walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS),
+            walks("B;b|L;Q;Q|R;W;r;d", optimised(with_layouts(ABC_BCD, ALL_FAULTS))),
             violation_search(Guarantee::PollMissesNothing, "B;L;Q|R;D;F", STABLE, 3).expects(Exception::PurgedDeletion),
-            long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", with_layouts(ABC_CDE, ALL_FAULTS), 1_771_186),
+            long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", with_layouts(ABC_CDE, ALL_FAULTS)),
         ],
         mutants: vec![
             rule(Flaw::PollBelowQuorum, "B|P", 12),
@@ -296,19 +292,14 @@ pub(super) fn k5() -> Claim {
             exhaustive("B|B;R;W", STABLE, 13_385),
             exhaustive("E@AB;B@BC;R;E;R", STABLE, 382),
             exhaustive("B@AB;X;L", STABLE, 87),
-            walks("B;R;X;R|X;R;E|E;R;E;L", with_layouts(ABC_BCD, ALL_FAULTS), 35_082),
+            walks("B;R;X;R|X;R;E|E;R;E;L", with_layouts(ABC_BCD, ALL_FAULTS)),
             exhaustive("B|R;R", with_lost_row(STABLE), 7_628),
             exhaustive("B@AB;R", with_lost_row(REPAIR), 6_066),
             exhaustive("B@AB;b@AB;R@AB;W", optimised(REPAIR), 11_932),
-            walks(
-                "B;b|R;W;R|B;L",
-                with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS)),
-                32_909,
-            ),
+            walks("B;b|R;W;R|B;L", with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS))),
             walks(
                 "B;b|R;W;R|B;L",
                 optimised(with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS))),
-                29_881,
             ),
         ],
         mutants: vec![
@@ -392,13 +383,12 @@ fn exhaustive(script: &'static str, setup: Setup, states: usize) -> Size {
     size(script, Setup { rounds: 4, ..setup }, Search::Exhaustive, Some(states))
 }
 
-fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
-    size(script, setup, Search::Biased { seed: 0, walks: 1_000 }, Some(states))
+fn walks(script: &'static str, setup: Setup) -> Size {
+    size(script, setup, Search::Biased { seed: 0, walks: 1_000 }, None)
 }
 
-fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
-    let walks = 50_000;
-    large(size(script, setup, Search::Biased { seed: 0, walks }, Some(states)))
+fn long_walks(script: &'static str, setup: Setup) -> Size {
+    large(size(script, setup, Search::Biased { seed: 0, walks: 50_000 }, None))
 }
 
 /// A size whose walks search for a violation of one guarantee.

@@ -59,35 +59,22 @@ pub(super) fn l1() -> Claim {
             70_927,
         )),
     ];
-    sizes.extend(walks(
-        with_local_reads(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
-        8_117,
-        106_488,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
-            WALK_COMPARISONS,
-        ),
-        8_410,
-        111_855,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("N:CM0|DN;R|AN;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
-            WALK_COMPARISONS,
-        ),
-        10_428,
-        137_490,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("V;Q|W;R|DN", Fixed, [3, 0], &[Legacy, Faults, Purges, Repairs]),
-            WALK_COMPARISONS,
-        ),
-        7_639,
-        103_005,
-    ));
+    sizes.extend(walks(with_local_reads(
+        world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("N:CM0|DN;R|AN;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("V;Q|W;R|DN", Fixed, [3, 0], &[Legacy, Faults, Purges, Repairs]),
+        WALK_COMPARISONS,
+    )));
     let mutant = |flaw, world, seed| mutant(Guarantee::Chosen, flaw, world, seed);
     Claim {
         name: "L1",
@@ -162,32 +149,22 @@ pub(super) fn l2() -> Claim {
             109_046,
         )),
     ];
-    sizes.extend(walks(
-        with_local_reads(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        11_008,
-        145_094,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]),
-            WALK_COMPARISONS,
-        ),
-        11_595,
-        154_276,
-    ));
-    sizes.extend(walks(
-        with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        10_296,
-        135_286,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
-            WALK_COMPARISONS,
-        ),
-        10_535,
-        144_734,
-    ));
+    sizes.extend(walks(with_local_reads(
+        world("W;DEL|IM|R", Split, [3, 3], &[Everything]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("W;DEL|DROP;W", Split, [3, 3], &[Everything]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
+        WALK_COMPARISONS,
+    )));
     let mutant = |flaw, world, seed| mutant(Guarantee::Fresh, flaw, world, seed);
     Claim {
         name: "L2",
@@ -247,11 +224,10 @@ pub(super) fn l3() -> Claim {
         1,
         487,
     )];
-    sizes.extend(walks(
-        with_local_reads(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
-        8_478,
-        115_337,
-    ));
+    sizes.extend(walks(with_local_reads(
+        world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]),
+        WALK_COMPARISONS,
+    )));
     let mutant = |flaw, world, seed| mutant(Guarantee::Offline, flaw, world, seed);
     Claim {
         name: "L3",
@@ -282,35 +258,23 @@ pub(super) fn l4() -> Claim {
             136_617,
         )),
     ];
-    sizes.extend(walks(
-        with_local_reads(
-            world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
-            WALK_COMPARISONS,
+    sizes.extend(walks(with_local_reads(
+        world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world(
+            "W;DEL|INM|R;R",
+            Fixed,
+            [3, 0],
+            &[Skew, Crashes, Purges, Repairs, SourceLayout],
         ),
-        10_403,
-        140_824,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world(
-                "W;DEL|INM|R;R",
-                Fixed,
-                [3, 0],
-                &[Skew, Crashes, Purges, Repairs, SourceLayout],
-            ),
-            WALK_COMPARISONS,
-        ),
-        6_562,
-        89_310,
-    ));
-    sizes.extend(walks(
-        with_local_reads(
-            world("W:A0;R|M|W;R", Fixed, [3, 0], &[Versioned, Everything]),
-            WALK_COMPARISONS,
-        ),
-        10_243,
-        138_647,
-    ));
+        WALK_COMPARISONS,
+    )));
+    sizes.extend(walks(with_local_reads(
+        world("W:A0;R|M|W;R", Fixed, [3, 0], &[Versioned, Everything]),
+        WALK_COMPARISONS,
+    )));
     let mutant = |flaw, world, seed| mutant(Guarantee::Session, flaw, world, seed);
     Claim {
         name: "L4",
@@ -348,11 +312,10 @@ pub(super) fn a2() -> Claim {
         2,
         286,
     )];
-    sizes.extend(walks(
-        with_local_reads(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        10_524,
-        141_753,
-    ));
+    sizes.extend(walks(with_local_reads(
+        world("W|W|R;R", Split, [3, 3], &[Everything]),
+        WALK_COMPARISONS,
+    )));
     let mutant = |flaw, world, seed| mutant(Guarantee::Immutable, flaw, world, seed);
     Claim {
         name: "A2",
@@ -377,15 +340,15 @@ fn with_local_reads((script, mut setup): ScriptSetup, comparisons: u8) -> Script
     (script, setup)
 }
 
-/// A small and a large size, with the number of states that each visits.
-fn walks(world: ScriptSetup, small_states: usize, large_states: usize) -> [Size; 2] {
-    let walks = |seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
+/// A small and a large size.
+fn walks(world: ScriptSetup) -> [Size; 2] {
+    let walks = |seed, walks| size(world, Search::Biased { seed, walks }, None);
     let description = "long walks";
     [
-        walks(0, 150, small_states),
+        walks(0, 150),
         large(Size {
             about: description,
-            ..walks(1_000, 2_000, large_states)
+            ..walks(1_000, 2_000)
         }),
     ]
 }

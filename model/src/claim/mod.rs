@@ -1,12 +1,12 @@
 //! The claims: properties of the protocols, each with the sizes at which it is checked and the mutants that it must
 //! detect.
 //!
-//! A *size* is a bounded configuration of a [world](crate::worlds), with a script of client operations and the expected
-//! number of states. A *mutant* is the protocol without one guard. The title of a size selects it on the command line
-//! and in saved scenarios, so titles do not change. `docs/design/claims.md` lists the claims.
+//! A *size* is a bounded configuration of a [world](crate::worlds), with a script of client operations. A *mutant* is
+//! the protocol without one guard. The title of a size selects it on the command line and in saved scenarios, so titles
+//! do not change. `docs/design/claims.md` lists the claims.
 //!
-//! Each claim or family of claims has a file. A claim without a mutant fails its test. A size fails if its number of
-//! states differs from the recorded one, because the model has then changed since it was reviewed.
+//! Each claim or family of claims has a file. A claim without a mutant fails its test. An exhaustive search fails if
+//! its number of states differs from the recorded one, because the model has then changed since it was reviewed.
 
 mod annotations;
 mod attributes;

@@ -24,12 +24,11 @@ pub(super) fn claim() -> Claim {
             Size::small("W;W|LIST", "search", 19_366, search).took(0),
             Size::small("W;DEL|LIST", "search", 19_366, search).took(0),
             Size::small("W@1;W|LIST", "search, one row a page", 52_930, paged).took(2),
-            Size::walk("W;W;DEL|LIST;LIST", "search", 2_000, 29_628, search).took(1),
+            Size::walk("W;W;DEL|LIST;LIST", "search", 2_000, search).took(1),
             Size::walk(
                 "W@2;DEL@2|W@1;W|LIST;LIST",
                 "search, ABC, then BCD",
                 2_000,
-                114_412,
                 abc_then_bcd,
             )
             .took(3),

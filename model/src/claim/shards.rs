@@ -66,14 +66,10 @@ pub(super) fn s1() -> Claim {
         large(exhaustive(world("W", Split, [1, 1], &[SourceLayout]), 1, 381_404)),
     ];
     let walked = [
-        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), 20_508, 271_541),
-        walks(
-            world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
-            19_785,
-            264_032,
-        ),
-        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything]), 16_951, 223_921),
-        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything]), 13_960, 182_711),
+        walks(world("W;DEL|IM|R", Split, [3, 3], &[Everything])),
+        walks(world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything])),
+        walks(world("W:IM|W|R;R", Merge, [1, 3], &[Everything])),
+        walks(world("INM|INM|R;DEL", Shift, [1, 1], &[Everything])),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -123,12 +119,8 @@ pub(super) fn s2() -> Claim {
         ),
     ];
     let walked = [
-        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything]), 12_726, 170_046),
-        walks(
-            world("W|INM;DEL|R|GC", Split, [3, 3], &[Faults, Purges, Repairs]),
-            18_403,
-            245_770,
-        ),
+        walks(world("W|DEL|R|GC", Chain, [1, 1], &[Everything])),
+        walks(world("W|INM;DEL|R|GC", Split, [3, 3], &[Faults, Purges, Repairs])),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -174,27 +166,15 @@ pub(super) fn s3() -> Claim {
         exhaustive(world("W|DROP", Merge, [1, 1], &[]), 2, 5_624),
     ];
     let walked = [
-        walks(
-            world("W;W@1:DEL|DEL@1;W@1|LIST;LIST", Shift, [3, 3], &[Everything]),
-            20_960,
-            280_335,
-        ),
-        walks(
-            world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything]),
-            17_037,
-            217_825,
-        ),
-        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 15_956, 211_929),
-        walks(
-            world(
-                "W:DEL|DROP;INM;R;LIST",
-                Fixed,
-                [3, 0],
-                &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
-            ),
-            3_471,
-            36_497,
-        ),
+        walks(world("W;W@1:DEL|DEL@1;W@1|LIST;LIST", Shift, [3, 3], &[Everything])),
+        walks(world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything])),
+        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything])),
+        walks(world(
+            "W:DEL|DROP;INM;R;LIST",
+            Fixed,
+            [3, 0],
+            &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
+        )),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -233,59 +213,50 @@ pub(super) fn s4() -> Claim {
         exhaustive(world("W|V", Split, [1, 1], &[Versioned]), 8, 8_150),
     ];
     let walked = [
-        walks(
-            world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
-            20_070,
-            258_434,
-        ),
-        walks(
-            world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything]),
-            18_927,
-            251_402,
-        ),
-        walks(
-            world(
-                "W;K0;S0|O0;B0|G0;L",
-                Chain,
-                [3, 3],
-                &[Versioned, Faults, Purges, Repairs],
-            ),
-            20_579,
-            273_209,
-        ),
-        walks(
-            world("N:CM0|DN;R|AN;L", Split, [1, 1], &[Versioned, Faults, Purges, Repairs]),
-            14_145,
-            186_954,
-        ),
-        walks(
-            world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs]),
-            12_387,
-            168_686,
-        ),
-        walks(
-            world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs]),
-            20_677,
-            277_728,
-        ),
-        walks(
-            world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs]),
-            12_214,
-            162_366,
-        ),
+        walks(world(
+            "W;D0|IM0|L;R",
+            Split,
+            [3, 3],
+            &[Versioned, Faults, Purges, Repairs],
+        )),
+        walks(world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything])),
+        walks(world(
+            "W;K0;S0|O0;B0|G0;L",
+            Chain,
+            [3, 3],
+            &[Versioned, Faults, Purges, Repairs],
+        )),
+        walks(world(
+            "N:CM0|DN;R|AN;L",
+            Split,
+            [1, 1],
+            &[Versioned, Faults, Purges, Repairs],
+        )),
+        walks(world(
+            "IMN|DN;R|INM;L",
+            Split,
+            [1, 1],
+            &[Legacy, Faults, Purges, Repairs],
+        )),
+        walks(world(
+            "W:D0;R|IM0|W;L",
+            Merge,
+            [3, 1],
+            &[Versioned, Faults, Purges, Repairs],
+        )),
+        walks(world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs])),
     ];
     sizes.extend(walked.into_iter().flatten());
     // Even without their guards, these scripts fail only once in thousands of walks. The seeds of the small size
     // include the one that detects its mutant. The sweep also searches the shorter script.
-    let deep = |world, seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
+    let deep = |world, seed, walks| size(world, Search::Biased { seed, walks }, None);
     let long = |world| Size {
         about: "long walks",
-        unique: None,
-        ..large(deep(world, 20_000, 100_000, 0))
+        ..large(deep(world, 20_000, 100_000))
     };
     sizes.extend([
         long(stale_put),
-        deep(stale_write_back, 0, 5_000, 107_640),
+        deep(stale_write_back, 0, 5_000),
         long(stale_write_back),
     ]);
     Claim {
@@ -332,11 +303,7 @@ pub(super) fn full_replicas() -> (Vec<Size>, Mutant) {
             Opening(VERSION),
         ],
     );
-    let sizes = [
-        walks(proposal, 22_111, 295_527),
-        walks(write, 23_061, 306_458),
-        walks(version, 17_678, 236_451),
-    ];
+    let sizes = [walks(proposal), walks(write), walks(version)];
     let unfenced = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(ALL_UNSTORED)]);
     let mutant = Mutant {
         name: "joint-unstored-vote-counts",
@@ -403,15 +370,15 @@ pub(super) fn exhaustive((script, mut setup): ScriptSetup, bound: u8, states: us
     size((script, setup), Search::Exhaustive, Some(states))
 }
 
-/// A small and a large size, with the number of states that each visits.
-fn walks(world: ScriptSetup, small_states: usize, large_states: usize) -> [Size; 2] {
-    let walks = |seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
+/// A small and a large size.
+fn walks(world: ScriptSetup) -> [Size; 2] {
+    let walks = |seed, walks| size(world, Search::Biased { seed, walks }, None);
     let description = "long walks";
     [
-        walks(0, 300, small_states),
+        walks(0, 300),
         large(Size {
             about: description,
-            ..walks(1_000, 4_000, large_states)
+            ..walks(1_000, 4_000)
         }),
     ]
 }

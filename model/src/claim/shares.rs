@@ -48,10 +48,10 @@ fn large(case: Case, unique: usize) -> Size {
     }
 }
 
-fn walked(case: Case, final_states: impl Into<Option<usize>>) -> Size {
+fn walked(case: Case) -> Size {
     Size {
         search: Search::Biased { seed: 0, walks: 500 },
-        ..exhaustive(case, final_states)
+        ..exhaustive(case, None)
     }
 }
 
@@ -92,15 +92,12 @@ pub(super) fn e1() -> Claim {
             exhaustive(("2+1:ABC 2+1:DBC 2+1:ABC has=sss", REENTRY), 52_257),
             exhaustive(("witness:ABC witness:DBC witness:ABC has=c-c", REENTRY), 118_088),
             exhaustive(("2+1:ABC 2+1:DBC 2+1:DAC-B has=sss drain", REENTRY), 20_725),
-            walked(
-                (
-                    "2+1:ABC 2+1:DBC 2+1:ABC put put-copies delete late parallel read drain",
-                    REENTRY,
-                ),
-                479,
-            ),
-            walked(OVERLAPPING, 150),
-            walked((reclaimable, THREE_LAYOUTS), 489),
+            walked((
+                "2+1:ABC 2+1:DBC 2+1:ABC put put-copies delete late parallel read drain",
+                REENTRY,
+            )),
+            walked(OVERLAPPING),
+            walked((reclaimable, THREE_LAYOUTS)),
             large(("2+1:ABC put put delete late", "two writes"), 1_827_212).took(65),
             large(("2+1:ABC 2+1:DBC put", REPLACED.1), 1_260_725).took(34),
         ],
@@ -122,9 +119,9 @@ pub(super) fn e1() -> Claim {
             mutant(Flaw::SyncSkippedForNewOwners, ENABLED_AND_MOVED),
             mutant(Flaw::SyncSkippedForNewShares, WITNESS_ADDED),
             mutant(Flaw::TrimIgnoresHashes, MISCOMPUTED),
-            Mutant::rule(Flaw::CutWithoutReference, walked(COLLECTED, None)),
-            Mutant::rule(Flaw::SharesInTransition, walked(ENABLED_IN_WRITE, None)),
-            Mutant::rule(Flaw::RetireOnLaterSync, walked(OVERLAPPING, None)),
+            Mutant::rule(Flaw::CutWithoutReference, walked(COLLECTED)),
+            Mutant::rule(Flaw::SharesInTransition, walked(ENABLED_IN_WRITE)),
+            Mutant::rule(Flaw::RetireOnLaterSync, walked(OVERLAPPING)),
         ],
     }
 }
@@ -143,7 +140,7 @@ pub(super) fn e2() -> Claim {
                 ("witness:ABC 2+1:ABC put-copies", "a code replaces the witness"),
                 28_724,
             ),
-            walked((moving, THREE_LAYOUTS), 475),
+            walked((moving, THREE_LAYOUTS)),
         ],
         mutants: vec![
             mutant(Flaw::TrimIgnoresBucket, SHARED),
@@ -180,9 +177,9 @@ pub(super) fn e3() -> Claim {
             exhaustive(("2+2:ABCD 2+2:EFCD-AB has=ccc- drain", FORCED), 18_960),
             exhaustive(("2+1:ABC 2+1:DEC-AB has=ccc drain", "too few survivors"), 2_725),
             exhaustive(LOST_AND_MOVED, 64_419),
-            walked((faulty, LOST_DISK), 488),
-            walked((forced_in_transition, FORCED), 480),
-            walked((half_lost, FORCED), 486),
+            walked((faulty, LOST_DISK)),
+            walked((forced_in_transition, FORCED)),
+            walked((half_lost, FORCED)),
         ],
         mutants: vec![
             mutant(Flaw::CutUnverified, CORRUPT),
@@ -221,7 +218,7 @@ pub(super) fn e4() -> Claim {
             exhaustive(("3+2:ABCDE has=ccc-- drain", CONVERSION), 488),
             exhaustive(("4+2:ABCDEF has=cccc-- drain", CONVERSION), 1_536),
             exhaustive(("2+1:ABC 2+2:ABCD has=sss drain", "the code changes"), 7_091),
-            walked((recoded, THREE_LAYOUTS), 493),
+            walked((recoded, THREE_LAYOUTS)),
         ],
         mutants: vec![mutant(Flaw::DeleteKeepsFragments, DELETED)],
     }

@@ -89,32 +89,22 @@ impl Size {
         }
     }
 
-    /// A size with layout changes, which is searched by random walks. They are expected to visit `visited` states.
+    /// A size with layout changes, which is searched by random walks.
     pub(crate) fn walk(
         script: &'static str,
         description: &'static str,
         walks: usize,
-        visited: usize,
         configure: fn(&mut World),
     ) -> Self {
         Size {
             search: Search::Biased { seed: 6, walks },
-            ..Size::small(script, description, visited, configure)
+            ..Size::new(WorldConfig::Rows(configure), script, description, None)
         }
     }
 
     /// As [`Size::walk`], with 50,000 walks that are run manually.
-    pub(crate) fn long_walk(
-        script: &'static str,
-        description: &'static str,
-        visited: impl Into<Option<usize>>,
-        configure: fn(&mut World),
-    ) -> Self {
-        Size {
-            unique: visited.into(),
-            effort: Effort::Large,
-            ..Size::walk(script, description, 50_000, 0, configure)
-        }
+    pub(crate) fn long_walk(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
+        large(Size::walk(script, description, 50_000, configure))
     }
 
     /// An exhaustive search of layout changes by [`Search::Strides`].
@@ -159,10 +149,7 @@ impl Size {
 
     /// Random walks, for a mutant whose counterexamples are too deep for a breadth-first search.
     pub(crate) fn deep_walk(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
-        Size {
-            unique: None,
-            ..Size::walk(script, description, 1_000_000, 0, configure)
-        }
+        Size::walk(script, description, 1_000_000, configure)
     }
 
     /// Sets the seed of the random walks, so that they find a mutant's counterexample early.

@@ -26,7 +26,7 @@ fn a_claim_is_checked_and_listed() {
     let listed = run(&["list"]);
     let text = String::from_utf8_lossy(&listed.stdout);
     assert!(listed.status.success() && text.contains("C12: "));
-    assert!(text.contains("2000 biased random walks, 83201 states, 1 s"), "{text}");
+    assert!(text.contains("2000 biased random walks, 1 s"), "{text}");
     let checked = run(&["check", "C1", "--size", "W|R (strict)"]);
     assert!(checked.status.success());
     assert!(String::from_utf8_lossy(&checked.stdout).contains("holds  W|R (strict)"));
@@ -41,6 +41,10 @@ fn check_skips_sizes_above_a_limit_and_those_never_completed() {
         checked.status.success() && text.matches("holds ").count() == 1,
         "{text}"
     );
+    for (limit, is_walked) in [("149999", false), ("150000", true)] {
+        let walked = run(&["check", "C5", "--size", "two retries, walks", "--skip-above", limit]);
+        assert_eq!(walked.status.success(), is_walked, "3,000 walks within {limit} states");
+    }
     // No large size of this claim has ever been completed.
     let skipped = run(&["check", "Q1", "--size", "large", "--skip-above", "999999999"]);
     let text = String::from_utf8_lossy(&skipped.stderr);

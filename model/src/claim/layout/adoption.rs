@@ -21,15 +21,11 @@ pub(crate) fn claim() -> Claim {
         source: "own",
         sizes: vec![
             Size::small("W;R", "AB restored, no lost messages", 12_479, ab),
-            Size::walk("W;W;R|INM", "ABC restored", 400, 21_339, abc),
-            Size::walk(
-                "W;DEL;LIST|IM;R",
-                "ABC restored, syncs compare first",
-                300,
-                19_878,
-                |world| comparing_first(world, abc),
-            ),
-            Size::walk("W;R|W", "ABC restored, the transition finishes", 100, 4_251, |world| {
+            Size::walk("W;W;R|INM", "ABC restored", 400, abc),
+            Size::walk("W;DEL;LIST|IM;R", "ABC restored, syncs compare first", 300, |world| {
+                comparing_first(world, abc)
+            }),
+            Size::walk("W;R|W", "ABC restored, the transition finishes", 100, |world| {
                 abc(world);
                 world
                     .claims

@@ -38,97 +38,40 @@ fn claim_about_rows() -> Claim {
         sizes: vec![
             Size::small("W;R", "ABC, then A, B and C lost", 1_319, sole_survivor).took(0),
             Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, sole_survivor).took(1),
-            Size::walk("DROP;W", "ABC, then A, B and C lost", 1_000, 13_584, sole_survivor).took(0),
+            Size::walk("DROP;W", "ABC, then A, B and C lost", 1_000, sole_survivor).took(0),
             Size::small("W|INM", "A, then B, A lost", 980, all_lost).took(0),
-            Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half_lost).took(2),
-            Size::walk(
-                "W|INM|R",
-                "ABC, then ADE, B and C lost",
-                3_000,
-                79_263,
-                majority_replaced,
-            )
-            .took(2),
-            Size::walk(
-                "W;R|INM;R",
-                "ABCD, then ABE, C and D lost",
-                3_000,
-                120_225,
-                half_replaced,
-            )
-            .took(5),
-            Size::walk("W|INM|R", "ABC, then ABD, C lost", 3_000, 95_984, minority_replaced).took(5),
-            Size::walk(
-                "W|INM|R",
-                "ABCDE, then ABC, D and E lost",
-                3_000,
-                126_679,
-                two_of_five_lost,
-            )
-            .took(4),
+            Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, half_lost).took(2),
+            Size::walk("W|INM|R", "ABC, then ADE, B and C lost", 3_000, majority_replaced).took(2),
+            Size::walk("W;R|INM;R", "ABCD, then ABE, C and D lost", 3_000, half_replaced).took(5),
+            Size::walk("W|INM|R", "ABC, then ABD, C lost", 3_000, minority_replaced).took(5),
+            Size::walk("W|INM|R", "ABCDE, then ABC, D and E lost", 3_000, two_of_five_lost).took(4),
             Size::walk(
                 "W|INM|R",
                 "ABC, then ADE, then DEF, B and C lost",
                 3_000,
-                131_252,
                 further_transition,
             )
             .took(3),
-            Size::walk(
-                "W|INM|R",
-                "A, then BCD, then E, C and D lost",
-                3_000,
-                91_365,
-                mid_transition,
-            )
-            .took(2),
-            Size::walk(
-                "W|INM",
-                "ABC, then ADE, B and C lost, it moves on",
-                400,
-                9_249,
-                with_liveness,
-            )
-            .took(3),
-            Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, 62_398, |world| {
+            Size::walk("W|INM|R", "A, then BCD, then E, C and D lost", 3_000, mid_transition).took(2),
+            Size::walk("W|INM", "ABC, then ADE, B and C lost, it moves on", 400, with_liveness).took(3),
+            Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, |world| {
                 once(world, minority_replaced)
             }),
-            Size::walk(
-                "W;R|W;R",
-                "once AB-, ABC, then ADE, B and C lost",
-                1_500,
-                43_135,
-                |world| once(world, majority_replaced),
-            ),
-            Size::walk(
-                "W;R|W;R|W",
-                "once AB-, ABC, then A, B and C lost",
-                1_500,
-                31_350,
-                |world| once(world, sole_survivor),
-            ),
+            Size::walk("W;R|W;R", "once AB-, ABC, then ADE, B and C lost", 1_500, |world| {
+                once(world, majority_replaced)
+            }),
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then A, B and C lost", 1_500, |world| {
+                once(world, sole_survivor)
+            }),
             Size::breadth_first("W;R", "A, then B, then C, B lost", survivor_in_retired_layout)
                 .expects(Exception::ForceDuringTransition),
             Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),
             Size::long_breadth_first("W|R", "ABCD, then AB, C and D lost", half_lost),
-            Size::long_walk(
-                "W|INM|RR",
-                "ABC, then ADE, B and C lost, many walks",
-                1_507_880,
-                majority_replaced,
-            )
-            .took(11),
-            Size::long_walk(
-                "W|INM|RR",
-                "ABCD, then ABE, C and D lost, many walks",
-                2_079_169,
-                half_replaced,
-            )
-            .took(15),
+            Size::long_walk("W|INM|RR", "ABC, then ADE, B and C lost, many walks", majority_replaced).took(11),
+            Size::long_walk("W|INM|RR", "ABCD, then ABE, C and D lost, many walks", half_replaced).took(15),
             Size::long_walk(
                 "W|INM|RR",
                 "ABCDE, then ABC, D and E lost, many walks",
-                2_413_463,
                 two_of_five_lost,
             )
             .took(21),

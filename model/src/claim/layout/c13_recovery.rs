@@ -66,11 +66,11 @@ pub(super) fn sizes() -> Vec<Size> {
         large(exhaustive("W:", two_forces(SPLIT), 293_428)),
     ];
     let walked = [
-        walks(DELETION, MANY_MOVES, 1_981, 142_293),
-        walks("W:W;DEL|GC;W", faulty(MANY_MOVES), 2_000, 192_945),
-        walks("W:W;DEL|GC;W", two_forces(faulty(MANY_MOVES)), 2_000, 196_513),
-        walks("W;ON;OFF;ON;W;LOCK;K;OFF;W|GC;W|I", faulty(MANY_MOVES), 2_000, 199_163),
-        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 2_000, 195_701),
+        walks(DELETION, MANY_MOVES),
+        walks("W:W;DEL|GC;W", faulty(MANY_MOVES)),
+        walks("W:W;DEL|GC;W", two_forces(faulty(MANY_MOVES))),
+        walks("W;ON;OFF;ON;W;LOCK;K;OFF;W|GC;W|I", faulty(MANY_MOVES)),
+        walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES)),
     ];
     sizes.extend(walked.into_iter().flatten());
     sizes
@@ -119,14 +119,11 @@ fn exhaustive(script: &'static str, setup: Setup, states: usize) -> Size {
     }
 }
 
-/// A small and a large size, with the number of different states in which the walks of each end.
-fn walks(script: &'static str, setup: Setup, small_states: usize, large_states: usize) -> [Size; 2] {
-    let walks = |description, seed, walks, final_states| Size {
-        unique: Some(final_states),
-        ..size(script, description, setup, Search::Biased { seed, walks })
-    };
+/// A small and a large size.
+fn walks(script: &'static str, setup: Setup) -> [Size; 2] {
+    let walks = |description, seed, walks| size(script, description, setup, Search::Biased { seed, walks });
     [
-        walks("bucket, walks", 0, 2_000, small_states),
-        large(walks("bucket, long walks", 10_000, 200_000, large_states)),
+        walks("bucket, walks", 0, 2_000),
+        large(walks("bucket, long walks", 10_000, 200_000)),
     ]
 }

@@ -30,49 +30,38 @@ pub(crate) fn claim() -> Claim {
             Size::small("W;R", "A, then B", 1_289, a_then_b).took(0),
             Size::small("W|R", "A, then B", 6_346, a_then_b).took(0),
             Size::small("W|INM", "A, then B", 125_691, a_then_b).took(4),
-            Size::walk("W|R", "AB, then BC", 6_000, 127_534, ab_then_bc).took(1),
-            Size::walk("W|INM|R", "ABC, then BCD", 3_000, 134_663, abc_then_bcd).took(2),
-            Size::walk("W|INM|R", "ABC, then BCD, three stamps each", 3_000, 177_686, contended).took(4),
-            Size::walk("W|INM|RR", "ABC, then ADE", 3_000, 185_578, abc_then_ade).took(3),
-            Size::walk("W|INM|R", "ABC, then DEF", 1_500, 93_084, abc_then_def).took(2),
-            Size::walk("INM|IM|R", "AB, then BCD", 3_000, 133_959, ab_then_bcd).took(2),
-            Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, abc_then_ab).took(1),
-            Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 199_349, abc_bcd_cde).took(3),
-            Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_858, abc_abd_abc).took(2),
+            Size::walk("W|R", "AB, then BC", 6_000, ab_then_bc).took(1),
+            Size::walk("W|INM|R", "ABC, then BCD", 3_000, abc_then_bcd).took(2),
+            Size::walk("W|INM|R", "ABC, then BCD, three stamps each", 3_000, contended).took(4),
+            Size::walk("W|INM|RR", "ABC, then ADE", 3_000, abc_then_ade).took(3),
+            Size::walk("W|INM|R", "ABC, then DEF", 1_500, abc_then_def).took(2),
+            Size::walk("INM|IM|R", "AB, then BCD", 3_000, ab_then_bcd).took(2),
+            Size::walk("W|INM|R", "ABC, then AB", 3_000, abc_then_ab).took(1),
+            Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, abc_bcd_cde).took(3),
+            Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, abc_abd_abc).took(2),
             Size::large("INM", "A, then AB, syncs compare first", 572_005, own_only_source).took(1),
-            Size::walk(
-                "W|INM",
-                "A, then AB, syncs compare first, walks",
-                500,
-                7_676,
-                own_only_source,
-            )
-            .took(0),
-            Size::walk(
-                "W|INM|RR",
-                "ABC, then BCD, syncs compare first",
-                3_000,
-                169_851,
-                |world| comparing_first(world, abc_then_bcd),
-            )
+            Size::walk("W|INM", "A, then AB, syncs compare first, walks", 500, own_only_source).took(0),
+            Size::walk("W|INM|RR", "ABC, then BCD, syncs compare first", 3_000, |world| {
+                comparing_first(world, abc_then_bcd)
+            })
             .took(3),
             Size::large("W;R|W", "available, A, then B", 462_206, |world| {
                 available(world, a_then_b)
             })
             .took(5),
-            Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, 135_317, |world| {
+            Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, |world| {
                 available(world, abc_then_bcd)
             })
             .took(1),
-            Size::walk("W|INM|RR", "available, ABC, then ADE", 3_000, 191_058, |world| {
+            Size::walk("W|INM|RR", "available, ABC, then ADE", 3_000, |world| {
                 available(world, abc_then_ade)
             })
             .took(2),
-            Size::walk("W|IM|RR", "available, ABC, BCD, CDE", 3_000, 229_080, |world| {
+            Size::walk("W|IM|RR", "available, ABC, BCD, CDE", 3_000, |world| {
                 available(world, abc_bcd_cde)
             })
             .took(2),
-            Size::walk("W;R|IM;R", "available, ABC, ABD, ABC", 3_000, 167_489, |world| {
+            Size::walk("W;R|IM;R", "available, ABC, ABD, ABC", 3_000, |world| {
                 available(world, abc_abd_abc)
             })
             .took(1),
@@ -80,13 +69,13 @@ pub(crate) fn claim() -> Claim {
                 a_then_b(world);
                 c3::once(world, "AA");
             }),
-            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, 115_532, |world| {
+            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, |world| {
                 once(world, abc_then_bcd)
             }),
-            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, 112_888, |world| {
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, |world| {
                 once(world, abc_then_ade)
             }),
-            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, 123_348, |world| {
+            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, |world| {
                 once(world, abc_bcd_cde)
             }),
             Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),
@@ -97,13 +86,13 @@ pub(crate) fn claim() -> Claim {
             Size::long_strides("W;R", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
             Size::long_strides("W;R", "ABC, then ADE, in strides", None, abc_then_ade_one_settler),
             Size::long_breadth_first("W|INM", "ABC, then BCD", abc_then_bcd).took(161),
-            Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", 2_347_609, |world| {
+            Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", |world| {
                 available(world, abc_then_bcd)
             })
             .took(20),
-            Size::long_walk("W|INM|RR", "ABC, then ADE, many walks", 3_078_489, abc_then_ade).took(92),
-            Size::long_walk("INM|IM|R", "ABC, BCD, CDE, many walks", 3_320_662, abc_bcd_cde).took(135),
-            Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", 2_461_008, abc_abd_abc).took(62),
+            Size::long_walk("W|INM|RR", "ABC, then ADE, many walks", abc_then_ade).took(92),
+            Size::long_walk("INM|IM|R", "ABC, BCD, CDE, many walks", abc_bcd_cde).took(135),
+            Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", abc_abd_abc).took(62),
         ],
         mutants: vec![
             Mutant::rule(

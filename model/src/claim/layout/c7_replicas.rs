@@ -26,21 +26,14 @@ pub(crate) fn claim() -> Claim {
             })
             .took(2),
             Size::small("W", "A, B, C", 34_722, a_b_c).took(1),
-            Size::walk("W;W@1", "ABC, then ADE, one row a page", 3_000, 109_719, paged).took(1),
-            Size::walk(
-                "W|INM",
-                "AB, then BC, nodes crash",
-                6_000,
-                165_496,
-                ab_then_bc_with_crash,
-            )
-            .took(1),
+            Size::walk("W;W@1", "ABC, then ADE, one row a page", 3_000, paged).took(1),
+            Size::walk("W|INM", "AB, then BC, nodes crash", 6_000, ab_then_bc_with_crash).took(1),
             Size::small("W", "A, B, A, nodes crash", 50_774, a_b_a_with_crash).took(1),
             Size::small("W|W", "available, A, then AB", 19_903, |world| {
                 available(world, a_then_ab)
             })
             .took(0),
-            Size::walk("W|W", "available, AB, A, AB, nodes crash", 6_000, 144_462, |world| {
+            Size::walk("W|W", "available, AB, A, AB, nodes crash", 6_000, |world| {
                 available(world, ab_a_ab_with_crash)
             })
             .took(1),
@@ -48,11 +41,10 @@ pub(crate) fn claim() -> Claim {
                 "W;W@1|W@1",
                 "available, ABC, then ADE, one row a page",
                 3_000,
-                146_936,
                 |world| available(world, paged),
             )
             .took(2),
-            Size::walk("W;W|IM", "available, ABC, BCD, CDE", 3_000, 192_520, |world| {
+            Size::walk("W;W|IM", "available, ABC, BCD, CDE", 3_000, |world| {
                 available(world, abc_bcd_cde)
             })
             .took(2),
@@ -64,7 +56,6 @@ pub(crate) fn claim() -> Claim {
             Size::long_walk(
                 "W|INM",
                 "ABC, then BCD, nodes crash, many walks",
-                2_074_904,
                 abc_then_bcd_with_crash,
             )
             .took(46),

@@ -22,27 +22,22 @@ pub(crate) fn claim() -> Claim {
         source: "own; obstruction freedom, as for the register",
         sizes: vec![
             Size::small("INM;R@1", "A, then B", 27_395, a_then_b).took(2),
-            Size::walk("W|INM", "ABC, then BCD, B dead", 400, 11_841, abc_then_bcd).took(2),
-            Size::walk(
-                "W|INM",
-                "ABC, then BCD, B dead, syncs compare first",
-                400,
-                12_536,
-                |world| comparing_first(world, abc_then_bcd),
-            )
+            Size::walk("W|INM", "ABC, then BCD, B dead", 400, abc_then_bcd).took(2),
+            Size::walk("W|INM", "ABC, then BCD, B dead, syncs compare first", 400, |world| {
+                comparing_first(world, abc_then_bcd)
+            })
             .took(2),
-            Size::walk("W|INM", "ABC, then ADE, C and E dead", 400, 11_577, abc_then_ade).took(2),
-            Size::walk("W|DROP", "ABC, then BCD", 150, 7_505, deleting).took(6),
+            Size::walk("W|INM", "ABC, then ADE, C and E dead", 400, abc_then_ade).took(2),
+            Size::walk("W|DROP", "ABC, then BCD", 150, deleting).took(6),
             Size::walk(
                 "W;DEL|INM",
                 "ABC, then ADE, C and E dead, tombstones are forgotten",
                 400,
-                15_934,
                 purging,
             )
             .took(4),
             Size::long_strides("W", "ABC, then BCD, B dead", 28_389, abc_then_bcd_one_settler).took(12),
-            Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", 1_307_113, abc_then_bcd).took(164),
+            Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", abc_then_bcd).took(164),
         ],
         mutants: vec![
             Mutant::rule(

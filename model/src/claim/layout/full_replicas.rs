@@ -27,28 +27,24 @@ pub(crate) fn claim() -> Claim {
         source: "own",
         sizes: vec![
             Size::small("W;R", EITHER_FILLS, 17_508, a_then_b),
-            Size::walk("W|INM|RR", "ABC, then BCD, any fills", 300, 21_566, abc_then_bcd),
-            Size::walk(
-                "W;R|DEL;R|W",
-                "once AB-, ABC, then BCD, any fills",
-                300,
-                20_245,
-                |world| once(world, abc_then_bcd),
-            ),
-            Size::walk("W;LIST|DROP", "ABC, then BCD, any fills", 200, 13_191, abc_then_bcd),
-            Size::walk("INM;R|IM|W", "ABC, BCD, CDE, any fills", 200, 22_108, |world| {
+            Size::walk("W|INM|RR", "ABC, then BCD, any fills", 300, abc_then_bcd),
+            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, |world| {
+                once(world, abc_then_bcd)
+            }),
+            Size::walk("W;LIST|DROP", "ABC, then BCD, any fills", 200, abc_then_bcd),
+            Size::walk("INM;R|IM|W", "ABC, BCD, CDE, any fills", 200, |world| {
                 filling(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]], &[0, 1, 2, 3, 4]);
             }),
-            Size::walk("W|DEL;R;INM", "AB, then BC, A fills, purges", 400, 18_959, |world| {
+            Size::walk("W|DEL;R;INM", "AB, then BC, A fills, purges", 400, |world| {
                 purging(world, &[&[0, 1], &[1, 2]]);
             }),
-            Size::walk("W;DEL;R|IM", "ABC, then ADE, A fills, purges", 250, 22_351, |world| {
+            Size::walk("W;DEL;R|IM", "ABC, then ADE, A fills, purges", 250, |world| {
                 purging(world, &ABC_THEN_ADE)
             }),
-            Size::walk("W|INM;R", "ABC, then BCD, A dead, B fills", 60, 2_642, |world| {
+            Size::walk("W|INM;R", "ABC, then BCD, A dead, B fills", 60, |world| {
                 with_dead(world, &ABC_THEN_BCD, 0)
             }),
-            Size::walk("W|INM", "ABC, then ADE, C dead, B fills", 25, 1_333, |world| {
+            Size::walk("W|INM", "ABC, then ADE, C dead, B fills", 25, |world| {
                 with_dead(world, &ABC_THEN_ADE, 2)
             }),
         ],

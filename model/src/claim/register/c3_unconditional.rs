@@ -26,18 +26,18 @@ pub(crate) fn claim() -> Claim {
             Size::small("W|R;W;R", "once AB, two replicas, resends", 10_446, two_replicas),
             Size::small("W|R;W;R", "once AB, C dead, resends", 14_926, one_dead),
             Size::small("W;R|W", "once AB", 114_344, |world| once(world, "AB")),
-            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, 50_750, contended),
-            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, 43_917, |world| {
+            Size::walk("W;R|DEL;R|W;R", "once AB-, resends", 2_000, contended),
+            Size::walk("W;R|W;R|W", "once AB-, C seems silent", 2_000, |world| {
                 contended(world);
                 world.silent = vec![2];
             }),
-            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, 32_590, |world| {
+            Size::walk("W;R|W;R", "once AB-, one crash", 2_000, |world| {
                 contended(world);
                 world.disks = Disks::Grouped { crashes: 1 };
             }),
             Size {
                 replicas: 5,
-                ..Size::walk("W;R|W;R|R", "once AB-", 2_000, 62_831, contended)
+                ..Size::walk("W;R|W;R|R", "once AB-", 2_000, contended)
             },
             Size::large("W|R;W;R", "once AB, clocks in order", 227_348, |world| {
                 once(world, "AB");

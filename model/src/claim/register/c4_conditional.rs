@@ -30,17 +30,10 @@ pub(crate) fn claim() -> Claim {
             )
             .took(1),
             Size::small("W|INM", "once A-", 30_784, |world| once(world, "A-")),
-            Size::walk("W;R|DEL;INM|IM;R", "once AB-, resends", 2_000, 61_688, contended),
+            Size::walk("W;R|DEL;INM|IM;R", "once AB-, resends", 2_000, contended),
             Size::small("INM|R", "answers repeated", 734, resent).took(0),
-            Size::walk("W|IM|R", "strict, clocks in order, walks", 3_000, 36_930, ordered).took(0),
-            Size::walk(
-                "W;R|IM",
-                "available, clocks in order, walks",
-                3_000,
-                40_579,
-                ordered_available,
-            )
-            .took(0),
+            Size::walk("W|IM|R", "strict, clocks in order, walks", 3_000, ordered).took(0),
+            Size::walk("W;R|IM", "available, clocks in order, walks", 3_000, ordered_available).took(0),
             Size::large("W|IM|R", "strict, clocks in order", 803_009, ordered).took(16),
             Size::large("W;R|IM", "available, clocks in order", 303_888, ordered_available).took(6),
             Size::large("W;RR|IM", "available, clocks in order", 8_936_205, ordered_available),

@@ -30,7 +30,7 @@ pub(crate) fn claim() -> Claim {
                 two_coordinators,
             )
             .took(1),
-            Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, 35_204, uncontended).took(0),
+            Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, uncontended).took(0),
             Size::large("W;IM|R", "no rival, two retries", 682_205, uncontended).took(14),
             Size::large("INM|INM", "two retries", 1_666_616, two_retries),
             Size::large("INM|INM", "one retry, close or far", 353_642, close_or_far_stamps).took(6),
