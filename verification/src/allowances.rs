@@ -126,6 +126,7 @@ allowances! {
     ErrorOfUnmountedDisk: "a node logged an unusable block directory in a run that unmounted one",
     ErrorOfWrongClock: "a node logged clock skew in a run with a wrong clock",
     ErrorOfOlderCopy: "a node logged an older copy of a data directory in a run that restored or damaged one",
+    ErrorOfDelayedGreeting: "a node logged a peer as an older copy in a run whose links can delay a greeting",
     ErrorOfLostNode: "a node logged that it was declared lost in a run that forced a layout",
 }
 

@@ -437,7 +437,7 @@ mod tests {
             put(world.journal.now(), 0, Condition::Always);
             // Any subset of these concurrent writes can precede the first, which is too many for the search.
             let call = world.journal.now();
-            (1..=18).for_each(|number| put(call, number, Condition::Present));
+            (1..=1_000).for_each(|number| put(call, number, Condition::Present));
             conclude(setup, &simulation, &world, &workloads)
         });
         let [violation] = &run.violations[..] else {

@@ -267,6 +267,7 @@ impl Script<'_> {
         self.write_objects().await?;
         let blocks = self.world.cluster.block_disk(EXTRA);
         blocks.set_full(true);
+        self.world.counters.count("a disk was full");
         self.set_capacities(1 << 40).await?;
         stop(self.world, SUBJECT);
         self.require_blocked(|blocker| blocker == Blocker::Migration).await?;

@@ -89,6 +89,7 @@ impl Lasting<'_> {
     fn limit_disk(&self, node: usize, percent: u64) {
         let disk = self.world.cluster.block_disk(node);
         disk.set_capacity(disk.used_bytes() * 100 / percent);
+        self.world.counters.count("lasting: a disk was small");
         self.log(format!("the block disk of node {node} is {percent}% full"));
     }
 

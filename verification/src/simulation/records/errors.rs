@@ -32,7 +32,7 @@ struct ExpectedErrors {
     has_cause: fn(&World) -> bool,
 }
 
-const EXPECTED: [ExpectedErrors; 10] = [
+const EXPECTED: [ExpectedErrors; 11] = [
     ExpectedErrors {
         allowance: Allowance::ErrorOfFullDisk,
         texts: &[
@@ -79,13 +79,18 @@ const EXPECTED: [ExpectedErrors; 10] = [
         allowance: Allowance::ErrorOfUndeliveredBlock,
         texts: &["blocks are missing in"],
         has_cause: |world| {
-            let is_link = |impairment| matches!(impairment, Impairment::Network | Impairment::Links(_));
-            world.cluster.outages().has_had(is_link)
+            has_had_bad_links(world)
                 || !world.params.uplinks.is_empty()
                 || has_any(world, FULL_DISKS)
+                || has_any(world, FORCES)
                 || has_any(
                     world,
-                    &["a disk failed to write", "a node crashed", "all nodes crashed"],
+                    &[
+                        UNMOUNTED,
+                        "a disk failed to write",
+                        "a node crashed",
+                        "all nodes crashed",
+                    ],
                 )
         },
     },
@@ -110,6 +115,12 @@ const EXPECTED: [ExpectedErrors; 10] = [
             "duplicate node: ",
         ],
         has_cause: |world| has_any(world, RESTORES) || has_any(world, DAMAGED_FILES),
+    },
+    // A greeting of a crashed process can arrive after that of its successor. No running node is rejected for it.
+    ExpectedErrors {
+        allowance: Allowance::ErrorOfDelayedGreeting,
+        texts: &["a peer restarted with an older copy of its data directory"],
+        has_cause: has_had_bad_links,
     },
     ExpectedErrors {
         allowance: Allowance::ErrorOfLostNode,
@@ -150,6 +161,16 @@ const UNMOUNTED: &str = "disasters: a block disk was unmounted";
 const RESTORES: &[&str] = &["snapshots: a node was restored", "disasters: nodes were restored"];
 /// The operator adopts restored nodes with a forced layout.
 const FORCES: &[&str] = &["operator: a layout was forced", "disasters: nodes were restored"];
+
+fn has_had_bad_links(world: &World) -> bool {
+    let is_local = |impairment| {
+        matches!(
+            impairment,
+            Impairment::Start(_) | Impairment::Disk(_) | Impairment::Clock(_)
+        )
+    };
+    world.cluster.outages().has_had(|impairment| !is_local(impairment))
+}
 
 fn has_any(world: &World, events: &[&str]) -> bool {
     events.iter().any(|event| world.counters.get(event) > 0)
