@@ -176,7 +176,7 @@ fn has_any(world: &World, events: &[&str]) -> bool {
     events.iter().any(|event| world.counters.get(event) > 0)
 }
 
-/// The errors that the nodes of a run have logged, each with the time of its first occurrence. Clones share their state.
+/// The errors that the nodes of a run have logged, each with its first time. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct LoggedErrors(Arc<Mutex<BTreeMap<String, Duration>>>);
 
