@@ -6,7 +6,7 @@
 //! > is unknown, it takes effect at most once, at any time after its call.
 //!
 //! A listing page is a separate read of every key in its range, during the page's interval. It is not a snapshot of
-//! several keys. Values are identified by their ETags, so a workload must write each body only once.
+//! several keys. Values are identified by their ETags. They may repeat, but the check is then slower and finds less.
 //!
 //! [`key`] splits a history into one list of steps per key, and [`linear`] decides each list exactly. [`brute`] is a
 //! reference implementation for tests. [`anomaly`] names common violations, [`conflict`] finds the few operations that

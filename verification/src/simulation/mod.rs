@@ -22,6 +22,7 @@
 //! two nodes, to confirm that the checks detect it. [`Forced`] replaces single random choices, so that a test gets the
 //! faults that it needs without searching for a seed.
 
+mod attributes;
 mod backup;
 mod busy;
 mod checks;

@@ -10,6 +10,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::bucket::BucketInfo;
 
+use super::attributes::Attributes;
 use super::checks::{recovery, redundancy};
 use super::clients::client::Client;
 use super::clients::preload;
@@ -26,6 +27,7 @@ use crate::history::reads::History;
 pub(super) struct Workloads {
     world: World,
     simulation: Simulation,
+    attributes: Option<Attributes>,
     versions: Option<versions::Workload>,
     pub(super) reads: Option<reads::Workload>,
     pub(super) shares: Option<Shares>,
@@ -51,6 +53,7 @@ impl Workloads {
         if params.pace == Pace::Plenty {
             preload::fill(world).await;
         }
+        let attributes = if_any(params.changes_attributes.then(|| Attributes::create(world))).await;
         let versions = if_any(selected.versions.then(|| versions::Workload::create(world))).await;
         let reads = if_any(selected.reads.then(|| reads::Workload::create(world))).await;
         let shared_bucket = (versions.as_ref().map(versions::Workload::shared_bucket))
@@ -65,6 +68,7 @@ impl Workloads {
         Workloads {
             world: world.clone(),
             simulation: simulation.clone(),
+            attributes,
             versions,
             reads,
             shares: shares.flatten(),
@@ -85,7 +89,7 @@ impl Workloads {
             let results = join_all(clients).await;
             assert!(results.iter().all(Result::is_ok), "clients do not crash");
         };
-        let tasks: [Option<LocalBoxFuture<'_, ()>>; 9] = [
+        let tasks: [Option<LocalBoxFuture<'_, ()>>; 10] = [
             params.workloads.ordinary.then(|| ordinary.boxed_local()),
             (self.versions.as_ref()).map(|versions| versions.run(&client_host, until).boxed_local()),
             (self.reads.as_ref()).map(|reads| reads.run(&client_host, until).boxed_local()),
@@ -95,6 +99,7 @@ impl Workloads {
             (params.has(Feature::Lifecycle)).then(|| lifecycle::apply_rules(world, until).boxed_local()),
             (params.has(Feature::Shards)).then(|| shards::operate(world, self, until).boxed_local()),
             self.shares.as_ref().map(|shares| shares.run(until).boxed_local()),
+            (self.attributes.as_ref()).map(|attributes| attributes.run(until).boxed_local()),
         ];
         join_all(tasks.into_iter().flatten()).await;
     }
@@ -117,6 +122,7 @@ impl Workloads {
         let is_ordinary = world.params.workloads.ordinary && bucket.name.as_str() == MAIN_BUCKET;
         (self.versions.as_ref().and_then(|versions| versions.active_key(bucket)))
             .or_else(|| self.reads.as_ref()?.active_key(bucket))
+            .or_else(|| self.attributes.as_ref()?.active_key(bucket))
             .or_else(|| is_ordinary.then(|| world.key(world.sim.below(world.params.keys))))
     }
 
@@ -139,6 +145,7 @@ impl Workloads {
         if_any(self.dates.as_ref().map(Dates::verify)).await;
         Box::pin(recovery::read_main_bucket(world)).await;
         if_any(self.reads.as_ref().map(reads::Workload::read_all_keys)).await;
+        if_any(self.attributes.as_ref().map(Attributes::verify)).await;
         if_any(self.versions.as_ref().map(versions::Workload::read_after_collection)).await;
 
         // Reads of items repair their replicas, so anti-entropy must finish before the first one.

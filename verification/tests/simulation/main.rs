@@ -7,6 +7,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
+mod attributes;
 mod busy;
 mod clusters;
 mod collection;

@@ -6,6 +6,7 @@ use super::encryption::unlock;
 use super::session::{ObjectPath, Session, key, write_condition};
 use crate::history::{Action, Condition, Outcome};
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 
 impl Session {
     /// Copies an object to another key.
@@ -57,6 +58,7 @@ impl Session {
         to: &ObjectPath,
         condition: Condition,
     ) -> Outcome {
+        let _exposure = self.expose(Change::Copy, node);
         let call = self.world.journal.now();
         let value = source.info().etag.as_str().to_owned();
         let (bucket, key, origin) = (to.bucket.clone(), key(to), self.origin(None));

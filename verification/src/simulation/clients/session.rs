@@ -21,6 +21,7 @@ use super::encryption::unlock;
 use crate::allowances::Allowance;
 use crate::history::{Action, Condition, Entry, Outcome};
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 use crate::simulation::records::journal::scope;
 use crate::simulation::{World, inspection};
 
@@ -207,6 +208,7 @@ impl Session {
         size: usize,
         condition: &Condition,
     ) -> Response<ObjectInfo> {
+        let _exposure = self.expose(Change::Put, node);
         let (bucket, key, condition) = (path.bucket.clone(), key(path), write_condition(condition));
         let encryption = self.encryption();
         let mut put = PutObject {
@@ -260,6 +262,7 @@ impl Session {
 
     /// Deletes an object.
     pub(crate) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+        let _exposure = self.expose(Change::Delete, node);
         let call = self.world.journal.now();
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let precondition = write_condition(&condition);
@@ -432,21 +435,6 @@ impl Session {
             | StoreError::InvalidRequest(_)
             | StoreError::PreconditionFailed
             | StoreError::Body(_) => {}
-        }
-    }
-}
-
-impl<T> Response<T> {
-    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Response<U> {
-        self.and_then(|value| Ok(convert(value)))
-    }
-
-    pub(crate) fn and_then<U>(self, convert: impl FnOnce(T) -> Result<U, StoreError>) -> Response<U> {
-        match self {
-            Response::Received(result) => Response::Received(result.and_then(convert)),
-            Response::NotSent => Response::NotSent,
-            Response::Crashed => Response::Crashed,
-            Response::Abandoned => Response::Abandoned,
         }
     }
 }

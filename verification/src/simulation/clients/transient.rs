@@ -15,6 +15,7 @@ use super::session::{ObjectPath, Session, Size, caller, unknown};
 use crate::history::{Action, Condition, Entry, Outcome};
 use crate::simulation::cluster::Response;
 use crate::simulation::config::sim::SimHandle;
+use crate::simulation::faults::cuts::Change;
 use crate::simulation::records::journal::scope;
 
 /// The names of the transient buckets.
@@ -80,6 +81,7 @@ impl Session {
 
     /// Creates a bucket.
     pub(crate) async fn create_bucket(&self, node: usize, name: &str) -> Outcome {
+        let _exposure = self.expose(Change::CreateBucket, node);
         let call = self.world.journal.now();
         let (parsed_name, origin) = (bucket_name(name), self.origin(None));
         let response = self
@@ -112,12 +114,15 @@ impl Session {
         let sim = &self.world.sim;
         while sim.now() < until {
             let (bucket, change, origin) = (bucket.clone(), change.clone(), self.origin(None));
-            let response = self.send(sim.below(self.world.cluster.len()), |store| async move {
+            let node = sim.below(self.world.cluster.len());
+            let exposure = self.expose(Change::Settings, node);
+            let response = self.send(node, |store| async move {
                 store.change_settings(&origin, &bucket, change).await
             });
             if let Response::Received(Ok(())) = response.await {
                 return true;
             }
+            drop(exposure);
             sim.sleep(RETRY_DELAY).await;
         }
         false
@@ -149,6 +154,7 @@ impl Session {
 
     /// Deletes a bucket, which must be empty.
     pub(crate) async fn remove_bucket(&self, node: usize, bucket: &BucketInfo) -> Outcome {
+        let _exposure = self.expose(Change::DeleteBucket, node);
         let call = self.world.journal.now();
         let (target, origin) = (bucket.clone(), self.origin(None));
         let response = self

@@ -16,6 +16,7 @@ use trellis_s3api::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
 use super::session::{ObjectPath, Session, Size, key, write_condition};
 use crate::history::{Action, Condition, Outcome};
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 
 /// The most attempts of a step that gets no successful response.
 const ATTEMPTS_MAX: usize = 3;
@@ -84,6 +85,7 @@ impl Session {
                 .await;
             let Response::Received(Ok(page)) = response else { return };
             for upload_entry in page.entries {
+                let _exposure = self.expose(Change::AbortUpload, node);
                 let (bucket, origin) = (bucket.clone(), self.origin(None));
                 self.send(node, |store| async move {
                     store
@@ -97,6 +99,7 @@ impl Session {
     }
 
     async fn create_upload(&self, node: usize, path: &ObjectPath) -> Option<UploadId> {
+        let _exposure = self.expose(Change::CreateUpload, node);
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let (encryption, mut upload) = (self.encryption(), NewUpload::default());
         let created = self
@@ -131,6 +134,7 @@ impl Session {
         let etag = Etag::parse(&etag_text);
         for _ in 0..ATTEMPTS_MAX {
             let node = self.world.sim.below(self.world.cluster.len());
+            let _exposure = self.expose(Change::PutPart, node);
             let (bucket, origin, bytes) = (path.bucket.clone(), self.origin(None), body.clone());
             let target = PartTarget {
                 key: key(path),
@@ -271,6 +275,7 @@ impl Session {
         parts: Vec<NamedPart>,
         condition: &Condition,
     ) -> Response<ObjectInfo> {
+        let _exposure = self.expose(Change::CompleteUpload, node);
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let (upload, precondition) = (upload.clone(), write_condition(condition));
         let completion = Completion {
@@ -294,6 +299,7 @@ impl Session {
     /// Aborts an upload instead of completing it. Its object must never appear.
     async fn abort(&self, node: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
         let value = self.multipart_etag(parts);
+        let _exposure = self.expose(Change::AbortUpload, node);
         let call = self.world.journal.now();
         let (bucket, key, origin, upload) = (path.bucket.clone(), key(path), self.origin(None), upload.clone());
         self.send(node, |store| async move {

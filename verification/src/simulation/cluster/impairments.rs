@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::SimulatedCluster;
+use super::{Connections, SimulatedCluster};
+use crate::simulation::faults::cuts::Cuts;
 use crate::simulation::records::outages::{Impairment, Outages, has_majorities};
 
 /// For this long after a fault, nodes may not have noticed its end. It covers the peer timeout and the next exchange of
@@ -12,6 +13,14 @@ const AFTERMATH: Duration = Duration::from_secs(4);
 impl SimulatedCluster {
     pub(crate) fn outages(&self) -> &Outages {
         &self.outages
+    }
+
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    pub(crate) fn cuts(&self) -> &Cuts {
+        &self.cuts
     }
 
     pub(crate) fn end_impairment(&self, impairment: Impairment) {

@@ -4,9 +4,11 @@
 
 mod clocks;
 mod cold_disks;
+mod connections;
 mod disks;
 mod impairments;
 mod machines;
+mod response;
 mod secrets;
 mod stores;
 
@@ -35,6 +37,7 @@ use trellis_store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use super::Feature;
 use super::config::params::Params;
 use super::config::profile::Damage;
+use super::faults::cuts::Cuts;
 use super::interceptor::Interceptor;
 use super::records::counters::Counters;
 use super::records::journal::Journal;
@@ -45,6 +48,8 @@ use super::removals::Removals;
 use super::sabotage::{MessageSabotage, Sabotage};
 use super::shards::Balancers;
 use super::slot::{Process, Slot};
+pub(super) use connections::Connections;
+pub(crate) use response::Response;
 pub(super) use secrets::SecretFiles;
 
 /// The names under which the simulation records the events of the nodes.
@@ -56,6 +61,10 @@ const NAMES: [&str; 10] = [
 pub(crate) struct SimulatedCluster {
     simulation: Simulation,
     network: SimulatedNetwork,
+    /// Whether calls pass through `connections`.
+    has_cuts: bool,
+    connections: Connections,
+    cuts: Cuts,
     layout: Layout,
     flush_max: Duration,
     lifecycle_day_ms: u64,
@@ -77,18 +86,6 @@ pub(crate) struct SimulatedCluster {
     reference_clock: SimulatedNode,
     /// Holds messages back in a scenario replay. If it is set, most background workers do not run.
     interceptor: Option<Interceptor>,
-}
-
-/// The result of a request, as its client sees it.
-pub(crate) enum Response<T> {
-    /// The store responded.
-    Received(Result<T, StoreError>),
-    /// The node was already down.
-    NotSent,
-    /// The node crashed during the request.
-    Crashed,
-    /// The client abandoned the request after its timeout.
-    Abandoned,
 }
 
 impl SimulatedCluster {
@@ -149,6 +146,9 @@ impl SimulatedCluster {
         SimulatedCluster {
             simulation: simulation.clone(),
             network: SimulatedNetwork::new(simulation, Faults::none()),
+            has_cuts: params.has_cuts,
+            connections: Connections::default(),
+            cuts: Cuts::default(),
             layout,
             flush_max: params.flush,
             lifecycle_day_ms: params.lifecycle_day_ms,
@@ -345,6 +345,7 @@ impl SimulatedCluster {
             let network = self.network.attach(&node, self.peer(index), service.clone());
             match &self.interceptor {
                 Some(interceptor) => (interceptor.wrap_network(index, network), service),
+                None if self.has_cuts => (self.connections.wrap_network(self.peer(index), network), service),
                 None => (network, service),
             }
         };

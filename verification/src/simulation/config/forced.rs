@@ -15,7 +15,9 @@ use trellis_spec::share::Code;
 
 use super::params::ClockSkew;
 use super::profile::{Damage, Pace};
+use crate::simulation::attributes::{Attribute, BucketKind};
 use crate::simulation::disasters::{Destruction, Disaster, Fate, Phase, Request};
+use crate::simulation::faults::cuts::Change;
 use crate::simulation::faults::decay::Target;
 use crate::simulation::faults::inject::{DiskFault, LinkFault};
 use crate::simulation::faults::moment::Moment;
@@ -69,6 +71,10 @@ pub(crate) enum Choice {
     LinkFaultMs,
     /// The moment that a network fault waits for.
     LinkFaultMoment,
+    /// Whether nodes lose their connections during requests that change state.
+    Cuts,
+    /// The kind of request during which they do, such as put, complete-upload, tags, legal-hold or delete-bucket.
+    CutRequest,
     /// A network fault of a storm: all-links, inbound, outbound, both-ways, one-way or isolation.
     Burst,
     /// The longest delay of a link in a storm.
@@ -113,6 +119,12 @@ pub(crate) enum Choice {
     VersionsWorkload,
     /// Whether such a run also has the workload for local reads.
     ReadsWorkload,
+    /// Whether clients change attributes and restore their earlier values.
+    Attributes,
+    /// Such an attribute: tags, acl, legal-hold, retention, annotation, bucket-tags, permission or key-name.
+    Attribute,
+    /// Its bucket: unversioned, locked or suspended.
+    AttributeBucket,
     /// Whether a run with local reads starts by cutting off a node.
     Outage,
     /// The staleness bound of local reads.
@@ -241,6 +253,9 @@ impl Choice {
             Choice::Damage => parse::<Damage>(text).map(drop),
             Choice::LinkFault => parse::<LinkFault>(text).map(drop),
             Choice::Burst => parse::<Burst>(text).map(drop),
+            Choice::CutRequest => parse::<Change>(text).map(drop),
+            Choice::Attribute => parse::<Attribute>(text).map(drop),
+            Choice::AttributeBucket => parse::<BucketKind>(text).map(drop),
             Choice::DiskFault => parse::<DiskFault>(text).map(drop),
             Choice::DecayTarget => parse::<Target>(text).map(drop),
             Choice::CrashMoment | Choice::LinkFaultMoment | Choice::LayoutMoment => parse::<Moment>(text).map(drop),
@@ -289,6 +304,8 @@ impl Choice {
             | Choice::Uplink => parse::<NonZeroU32>(text).map(drop),
             Choice::CrashAll
             | Choice::CrashAtPoll
+            | Choice::Cuts
+            | Choice::Attributes
             | Choice::NullVersion
             | Choice::LockedWrite
             | Choice::ReadBeforeMatch

@@ -94,6 +94,10 @@ pub(crate) struct Params {
     pub(crate) has_disasters: bool,
     /// Whether a [snapshot](crate::simulation::snapshots) includes the node's memory.
     pub(crate) restores_memory: bool,
+    /// Whether nodes [lose their connections](crate::simulation::faults::cuts) during requests.
+    pub(crate) has_cuts: bool,
+    /// Whether the run has the [workload for attributes](crate::simulation::attributes).
+    pub(crate) changes_attributes: bool,
     /// The forced rate of a sabotage that triggers randomly.
     pub(crate) sabotage_one_in: Option<u64>,
 }
@@ -177,6 +181,11 @@ impl Params {
             && params.has_only_ordinary_clients()
             && !params.has_victim()
             && !params.has(Feature::WrongClocks);
+        // A profile that focuses on something else has these only if the setup forces them.
+        let has_everything = matches!(setup.profile, FaultProfile::Any | FaultProfile::Coding);
+        let can_cut = params.injects(FaultClass::Links) && params.nodes > 1;
+        params.has_cuts = can_cut && sim.choose(Choice::Cuts, has_everything && sim.percent(70));
+        params.changes_attributes = sim.choose(Choice::Attributes, has_everything && sim.percent(60));
         params.limits = draw_limits(sim, &params);
         if params.pace == Pace::Uplinks {
             uplinks::adjust(sim, &mut params);
@@ -248,6 +257,8 @@ impl Params {
             lasting: None,
             has_disasters: false,
             restores_memory: false,
+            has_cuts: false,
+            changes_attributes: false,
             sabotage_one_in: None,
         }
     }

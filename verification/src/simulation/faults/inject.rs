@@ -13,7 +13,7 @@ use trellis_link::simulated::Faults;
 
 use super::replacement::{self, VICTIM};
 use super::theft::Theft;
-use super::{decay, moment, relayout, storm};
+use super::{cuts, decay, moment, relayout, storm};
 use crate::simulation::config::forced::Choice;
 use crate::simulation::config::params::{ClockSkew, Params};
 use crate::simulation::config::profile::{Damage, Pace};
@@ -65,13 +65,14 @@ pub(crate) async fn run(world: &World, until: Duration) {
     let (params, is_storm) = (&world.params, world.params.pace == Pace::Storm);
     let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));
     let has_bad_disks = params.injects(FaultClass::Disks) && !is_decaying && (!is_storm || params.damage.is_some());
-    let injectors: [(bool, LocalBoxFuture<'_, ()>); 9] = [
+    let injectors: [(bool, LocalBoxFuture<'_, ()>); 10] = [
         (
             params.injects(FaultClass::Processes),
             crash_repeatedly(world, until).boxed_local(),
         ),
         (has_bad_links && !is_storm, disrupt_links(world, until).boxed_local()),
         (has_bad_links && is_storm, storm::run(world, until).boxed_local()),
+        (params.has_cuts, cuts::run(world, until).boxed_local()),
         (has_bad_disks, disrupt_disks(world, until).boxed_local()),
         (is_decaying, decay::run(world, until).boxed_local()),
         (

@@ -1,5 +1,6 @@
 //! The faults that a run injects into processes, links, disks, clocks and layouts.
 
+pub(super) mod cuts;
 pub(super) mod decay;
 pub(super) mod inject;
 pub(super) mod moment;

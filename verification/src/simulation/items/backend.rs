@@ -16,6 +16,7 @@ use crate::k2v::{Backend, Failure};
 use crate::simulation::Feature;
 use crate::simulation::clients::session::Session;
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 
 /// Sends each request to the store of a node.
 pub(super) struct SimulatedBackend<'a> {
@@ -26,7 +27,11 @@ pub(super) struct SimulatedBackend<'a> {
 }
 
 impl SimulatedBackend<'_> {
-    /// Sends a request to a node. It looks up the bucket each time, as the K2V server does.
+    fn next_node(&self) -> usize {
+        let world = &self.session.world;
+        self.node.unwrap_or_else(|| world.sim.below(world.cluster.len()))
+    }
+
     async fn send<T, F>(
         &self,
         request: impl FnOnce(ClusterStore, BucketInfo) -> F + Send + 'static,
@@ -35,8 +40,20 @@ impl SimulatedBackend<'_> {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let (world, name) = (&self.session.world, self.bucket.name.clone());
-        let node = self.node.unwrap_or_else(|| world.sim.below(world.cluster.len()));
+        self.send_to(self.next_node(), request).await
+    }
+
+    /// Sends a request to a node. It looks up the bucket each time, as the K2V server does.
+    async fn send_to<T, F>(
+        &self,
+        node: usize,
+        request: impl FnOnce(ClusterStore, BucketInfo) -> F + Send + 'static,
+    ) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let name = self.bucket.name.clone();
         let response = self.session.send(node, |store| async move {
             let bucket = store.bucket(&name).await?;
             request(store, bucket).await
@@ -66,8 +83,10 @@ impl Backend for SimulatedBackend<'_> {
     }
 
     async fn write(&self, writes: Vec<ItemWrite>) -> Result<(), Failure> {
-        self.send(|store, bucket| async move { store.write_items(&bucket, writes).await })
-            .await?;
+        let node = self.next_node();
+        let _exposure = self.session.expose(Change::Items, node);
+        let write = |store: ClusterStore, bucket| async move { store.write_items(&bucket, writes).await };
+        self.send_to(node, write).await?;
         self.session.world.journal.record_use(Feature::K2v, self.bucket);
         Ok(())
     }

@@ -14,6 +14,7 @@ use crate::simulation::clients::session::{Session, WaitMode};
 use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
 use crate::simulation::config::forced::Choice;
+use crate::simulation::faults::cuts::Change;
 
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// About the number of sequential flushes in the deletion of a bucket.
@@ -48,9 +49,9 @@ async fn race(session: &Session, bucket: &BucketInfo) {
         let (sim, delay) = (&world.sim, world.sim.up_to(world.params.flush));
         sim.sleep(sim.choose_duration(Choice::DeletionDelayMs, delay)).await;
         let (origin, bucket) = (session.origin(None), bucket.clone());
-        let deleted = session.send(random_node(world), |store| async move {
-            store.delete_bucket(&origin, &bucket).await
-        });
+        let node = random_node(world);
+        let _exposure = session.expose(Change::DeleteBucket, node);
+        let deleted = session.send(node, |store| async move { store.delete_bucket(&origin, &bucket).await });
         deleted.await
     };
     match tokio::join!(insert, delete) {
@@ -80,9 +81,9 @@ async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> 
         token: None,
         value,
     }];
-    let response = session.send(random_node(world), |store| async move {
-        store.write_items(&bucket, writes).await
-    });
+    let node = random_node(world);
+    let _exposure = session.expose(Change::Items, node);
+    let response = session.send(node, |store| async move { store.write_items(&bucket, writes).await });
     matches!(response.await, Response::Received(Ok(())))
 }
 

@@ -24,6 +24,7 @@ use crate::history::{Action, Condition, Outcome};
 use crate::k2v::nanos;
 use crate::simulation::clients::session::{ObjectPath, Session, WaitMode, download, key, write_condition};
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 use crate::simulation::faults::relayout;
 use crate::simulation::{Feature, World, shards};
 
@@ -84,6 +85,7 @@ impl Requester {
         (body, value): (Bytes, String),
         condition: Condition,
     ) -> Outcome {
+        let _exposure = self.session.expose(Change::Put, node);
         let call = self.world().journal.now();
         let encryption = self.session.encryption();
         let mut put = PutObject {
@@ -107,6 +109,7 @@ impl Requester {
     }
 
     pub(super) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+        let _exposure = self.session.expose(Change::Delete, node);
         let (call, precondition) = (self.world().journal.now(), write_condition(&condition));
         let response = self.write(node, path, |request| async move {
             request
@@ -129,6 +132,7 @@ impl Requester {
     /// Changes the tags of an object, which gives its row a new ballot. The ETag does not change, so the history
     /// records a linearizable read.
     pub(super) async fn change_tags(&self, node: usize, path: &ObjectPath) -> Outcome {
+        let _exposure = self.session.expose(Change::Tags, node);
         let call = self.world().journal.now();
         let change = InternalMetadataChange::from([(tags::HEADER.to_owned(), Some(format!("at={call}")))]);
         let response = self.write(node, path, |request| async move {

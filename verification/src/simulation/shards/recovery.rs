@@ -18,7 +18,7 @@ use super::{count_finished, permanent_buckets};
 use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::departed_row;
-use crate::simulation::{Feature, World, items};
+use crate::simulation::{Feature, World, attributes, items};
 
 /// The time allowed for the checks to pass. It is enough for several moves, and for anti-entropy repair to bring the
 /// last fence to every replica.
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 struct Snapshot {
     bucket: BucketInfo,
     map: ShardMap,
-    /// The number of listed versions and K2V items, and their total size.
+    /// The number of listed versions and K2V items, and their total size with annotations.
     listed: (u64, u64),
     usage: Option<Usage>,
 }
@@ -130,6 +130,7 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
             .await?;
         for version in page.entries {
             listed.0 += 1;
+            listed.1 += attributes::annotation_bytes(&store, &bucket, &version.key).await?;
             listed.1 += version.object.map_or(0, |object| object.size);
         }
         next = page.resume;

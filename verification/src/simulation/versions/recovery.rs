@@ -255,7 +255,11 @@ impl Verifier<'_> {
             || params.has(Feature::Snapshots));
         let maps = self.buckets.all().into_iter();
         let maps: Vec<ShardMap> = maps.map(|bucket| current_map(self.world, bucket)).collect();
-        let is_own = |row: &[u8]| is_alone || shard_of_row(row).is_some() && !is_unrouted(&maps, row);
+        // The workload for attributes keeps its inline objects and their annotations.
+        let may_be_kept =
+            |row: &[u8]| params.changes_attributes && (shard_of_row(row).is_some() || row.starts_with(b"a"));
+        let is_routed = |row: &[u8]| shard_of_row(row).is_some() && !is_unrouted(&maps, row);
+        let is_own = |row: &[u8]| is_alone && !may_be_kept(row) || is_routed(row);
         for node in 0..cluster.len() {
             let rows = cluster
                 .row_store(node)?

@@ -24,6 +24,7 @@ use crate::history::versions::{Action, Attributes, Content, Id, Outcome, Source,
 use crate::k2v::nanos;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode, download, key, write_condition};
 use crate::simulation::cluster::Response;
+use crate::simulation::faults::cuts::Change;
 use crate::simulation::{Feature, World};
 
 /// How often an unconditional completion of a multipart upload is sent.
@@ -147,6 +148,7 @@ impl Requester {
         attributes: Attributes,
         condition: Condition,
     ) -> Outcome {
+        let _exposure = self.session.expose(Change::Put, node);
         let ((body, etag), start) = (self.session.body(size), self.log.now());
         let mut put = PutObject {
             metadata: Metadata::default(),
@@ -179,6 +181,7 @@ impl Requester {
         let source = Source::Upload(etag, Attributes::default());
         let mut result = Err(Outcome::Failed);
         for number in 0..if condition.is_always() { COMPLETE_ATTEMPTS } else { 1 } {
+            let _exposure = self.session.expose(Change::CompleteUpload, node);
             let (upload, precondition) = (upload.clone(), write_condition(&condition));
             let completion = Completion {
                 parts: parts.clone(),
@@ -213,6 +216,7 @@ impl Requester {
 
     pub(super) async fn create_marker(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let start = self.log.now();
+        let _exposure = self.session.expose(Change::Delete, node);
         let delete = DeleteObject {
             condition: write_condition(&condition),
             ..DeleteObject::default()
@@ -231,6 +235,7 @@ impl Requester {
     }
 
     pub(super) async fn restore(&self, node: usize, path: &ObjectPath, source: Id, condition: Condition) -> Outcome {
+        let _exposure = self.session.expose(Change::RestoreVersion, node);
         let (start, precondition) = (self.log.now(), write_condition(&condition));
         let result = self.send(node, path, |request| async move {
             let (key, version) = (&request.key, &version_id(source));
@@ -322,6 +327,7 @@ impl Requester {
     }
 
     pub(super) async fn delete(&self, node: usize, path: &ObjectPath, id: Id, bypass: Bypass) -> Outcome {
+        let _exposure = self.session.expose(Change::DeleteVersion, node);
         let start = self.log.now();
         let delete = DeleteObject {
             version: Some(version_id(id)),
@@ -339,6 +345,7 @@ impl Requester {
     }
 
     pub(super) async fn set_tags(&self, node: usize, path: &ObjectPath, id: Id, tags: String) -> Outcome {
+        let _exposure = self.session.expose(Change::Tags, node);
         let (start, change) = (self.log.now(), tagging(Some(tags.clone())));
         let result = self.send(node, path, |request| async move {
             let (key, version) = (&request.key, &version_id(id));
@@ -357,6 +364,11 @@ impl Requester {
     }
 
     pub(super) async fn change_lock(&self, node: usize, path: &ObjectPath, id: Id, change: LockChange) -> Outcome {
+        let kind = match change {
+            LockChange::LegalHold(_) => Change::LegalHold,
+            LockChange::Retention(..) => Change::Retention,
+        };
+        let _exposure = self.session.expose(kind, node);
         let start = self.log.now();
         let result = self.send(node, path, |request| async move {
             request
