@@ -51,7 +51,7 @@ mod extended {
     const SHORT: &str = "--safety-max-s 10 --keys-max 3 --without shards --force cuts=true attributes=true";
     /// Only the ordinary clients send these requests during the faults, and rarely.
     const RARE: &str = "--profile varied --nodes 3 --safety-max-s 10 --spare processes --spare disks --spare layouts \
-        --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true cut-request=abort-upload,create-bucket";
+        --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true cut-request=abort-upload,create-bucket,copy-part";
 
     #[test]
     #[ignore = "extended"]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trellis_s3api::body::Body;
-use trellis_s3api::bucket::{AccessKey, BucketInfo};
+use trellis_s3api::bucket::{AccessKey, BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Bypass, Lock, LockChange, Mode, Retention};
@@ -11,6 +11,7 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::{HeadObject, ObjectAddress, ObjectStore, Origin};
 use trellis_s3api::tags;
+use trellis_store::access::identity::{Group, IdentityError};
 use trellis_store::{ClusterStore, KeyError, RightChange, RightsError};
 
 use super::subject::{Attribute, BUCKET_PREFIX, Subject};
@@ -31,8 +32,15 @@ const BUCKET_TAGS: [&str; 2] = [
     "<Tagging><TagSet><Tag><Key>state</Key><Value>",
     "</Value></Tag></TagSet></Tagging>",
 ];
-/// The value of the register of an access key that exists.
-const EXISTS: &str = "exists";
+/// The document of the policy, before and after its only value.
+const POLICY: [&str; 2] = [
+    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:GetObject","Resource":"*","Sid":""#,
+    r#""}]}"#,
+];
+/// The name of the policy and of the group.
+const IDENTITY_NAME: &str = "staff";
+/// The value of the register of an access key, an alias or a group that exists.
+pub(super) const EXISTS: &str = "exists";
 
 /// A request about one attribute, which runs on a node.
 struct Request {
@@ -204,6 +212,17 @@ impl Request {
                 let key = store.access_keys.key_uncached(&subject.access_key).await?;
                 Some(key.ok_or(StoreError::NoSuchKey)?.name).filter(|name| name != FIRST_KEY_NAME)
             }
+            Attribute::Alias => store
+                .buckets
+                .resolve_name(&self.alias())
+                .await?
+                .map(|_| EXISTS.to_owned()),
+            Attribute::Policy => {
+                let [start, end] = POLICY;
+                let document = store.policy(IDENTITY_NAME).await?;
+                document.map(|document| document.trim_start_matches(start).trim_end_matches(end).to_owned())
+            }
+            Attribute::Group => store.groups().await?.first().map(|_| EXISTS.to_owned()),
         };
         Ok(vec![(self.attribute, value)])
     }
@@ -249,8 +268,29 @@ impl Request {
                 let name = value.unwrap_or_else(|| FIRST_KEY_NAME.to_owned());
                 return key_outcome(store.access_keys.rename_key(subject.access_key.as_str(), name).await);
             }
+            Attribute::Alias if value.is_some() => store.buckets.add_alias(&subject.bucket, &self.alias()).await?,
+            Attribute::Alias => match store.buckets.remove_alias(&subject.bucket, &self.alias()).await {
+                Err(StoreError::NoSuchBucket) => return Ok(failed("the alias does not exist")),
+                result => result?,
+            },
+            Attribute::Policy => {
+                return match value {
+                    Some(value) => identity_outcome(store.put_policy(IDENTITY_NAME, &POLICY.join(&value)).await),
+                    None => identity_outcome(store.delete_policy(IDENTITY_NAME).await),
+                };
+            }
+            Attribute::Group => {
+                return identity_outcome(match value {
+                    Some(_) => store.put_group(IDENTITY_NAME, &Group::default()).await,
+                    None => store.delete_group(IDENTITY_NAME).await,
+                });
+            }
         }
         Ok(Outcome::Done)
+    }
+
+    fn alias(&self) -> BucketName {
+        BucketName::parse(&format!("{}-alias", self.subject.bucket.name)).expect("the names are short")
     }
 
     async fn change_header(&self, name: &str, value: Value) -> Result<(), StoreError> {
@@ -322,6 +362,16 @@ fn key_outcome<T>(result: Result<T, KeyError>) -> Result<Outcome, StoreError> {
         Ok(_) => Ok(Outcome::Done),
         Err(KeyError::RenewedMeanwhile(_)) => Ok(failed("the key was modified concurrently")),
         Err(KeyError::Store(error)) => Err(error),
+        Err(error) => Err(StoreError::InvalidRequest(error.to_string())),
+    }
+}
+
+/// The outcome of a change of the policy or the group.
+fn identity_outcome<T>(result: Result<T, IdentityError>) -> Result<Outcome, StoreError> {
+    match result {
+        Ok(_) => Ok(Outcome::Done),
+        Err(IdentityError::NotFound(reason) | IdentityError::Conflict(reason)) => Ok(failed(&reason)),
+        Err(IdentityError::Store(error) | IdentityError::Key(KeyError::Store(error))) => Err(error),
         Err(error) => Err(StoreError::InvalidRequest(error.to_string())),
     }
 }

@@ -10,7 +10,7 @@ use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::{HeadObject, ObjectStore};
 
-use super::requests::{FIRST_KEY_NAME, Value};
+use super::requests::{EXISTS, FIRST_KEY_NAME, Value};
 use crate::history::Condition;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, key};
 use crate::simulation::clients::transient::BucketLookup;
@@ -35,7 +35,13 @@ pub(crate) enum Attribute {
     BucketTags,
     /// The permission of the access key in the bucket.
     Permission,
+    /// Whether the bucket has a second name.
+    Alias,
     KeyName,
+    /// The document of a named policy.
+    Policy,
+    /// Whether a group exists.
+    Group,
 }
 
 /// The versioning of a bucket. All buckets start without it, and with one object.
@@ -61,7 +67,7 @@ pub(super) struct Subject {
 
 impl Attribute {
     /// All attributes. Those with a separate protocol for each kind of bucket occur twice.
-    pub(super) const WEIGHTED: [Attribute; 10] = [
+    pub(super) const WEIGHTED: [Attribute; 13] = [
         Attribute::Tags,
         Attribute::Tags,
         Attribute::Acl,
@@ -71,15 +77,21 @@ impl Attribute {
         Attribute::Annotation,
         Attribute::BucketTags,
         Attribute::Permission,
+        Attribute::Alias,
         Attribute::KeyName,
+        Attribute::Policy,
+        Attribute::Group,
     ];
     /// Attributes whose reads together return all of them.
-    pub(super) const SEPARATELY_READ: [Attribute; 5] = [
+    pub(super) const SEPARATELY_READ: [Attribute; 8] = [
         Attribute::Tags,
         Attribute::Annotation,
         Attribute::BucketTags,
         Attribute::Permission,
+        Attribute::Alias,
         Attribute::KeyName,
+        Attribute::Policy,
+        Attribute::Group,
     ];
 
     pub(super) fn is_lock(self) -> bool {
@@ -94,8 +106,11 @@ impl Attribute {
             Attribute::LegalHold => &["held"],
             // These times, in milliseconds, are later than the date of any wrong clock.
             Attribute::Retention => &["7000000000000", "8000000000000", "9000000000000"],
-            Attribute::Annotation | Attribute::BucketTags | Attribute::KeyName => &["red", "green", "blue"],
+            Attribute::Annotation | Attribute::BucketTags | Attribute::KeyName | Attribute::Policy => {
+                &["red", "green", "blue"]
+            }
             Attribute::Permission => &["ReadWrite"],
+            Attribute::Alias | Attribute::Group => &[EXISTS],
         };
         let values = texts.iter().map(|text| Some((*text).to_owned()));
         values.chain([None]).collect()
@@ -110,7 +125,10 @@ impl Attribute {
             Attribute::Annotation => Change::Annotation,
             Attribute::BucketTags => Change::Settings,
             Attribute::Permission => Change::Permission,
+            Attribute::Alias => Change::Alias,
             Attribute::KeyName => Change::RenameKey,
+            Attribute::Policy => Change::Policy,
+            Attribute::Group => Change::Group,
         }
     }
 }
@@ -123,7 +141,8 @@ impl Subject {
             Attribute::Tags | Attribute::Acl | Attribute::LegalHold | Attribute::Retention | Attribute::Annotation => {
                 format!("{attribute:?} of {bucket}/{}", self.key)
             }
-            Attribute::BucketTags | Attribute::Permission => format!("{attribute:?} of {bucket}"),
+            Attribute::BucketTags | Attribute::Permission | Attribute::Alias => format!("{attribute:?} of {bucket}"),
+            Attribute::Policy | Attribute::Group => format!("{attribute:?}"),
             Attribute::KeyName => format!("{attribute:?} of {}", self.access_key.as_str()),
         }
     }
@@ -139,9 +158,15 @@ impl Subject {
             }
             (Attribute::LegalHold | Attribute::Retention, _) => "attributes: a lock was restored during its change",
             (Attribute::Annotation, _) => "attributes: an annotation was restored during its change",
-            (Attribute::BucketTags | Attribute::Permission | Attribute::KeyName, _) => {
-                "attributes: a setting, a permission or a name was restored during its change"
-            }
+            (
+                Attribute::BucketTags
+                | Attribute::Permission
+                | Attribute::Alias
+                | Attribute::KeyName
+                | Attribute::Policy
+                | Attribute::Group,
+                _,
+            ) => "attributes: a setting, a permission or a name was restored during its change",
         }
     }
 }

@@ -116,6 +116,14 @@ impl Session {
 
     /// Uploads a part, and sometimes replaces it with another part of the same number.
     async fn send_part(&self, path: &ObjectPath, upload: &UploadId, number: u16) -> Option<UploadedPart> {
+        // The first part keeps the content of the object unique.
+        if self.world.params.has_cuts
+            && number > 1
+            && self.world.sim.percent(30)
+            && let Some(copied) = Box::pin(self.copy_part(path, upload, number)).await
+        {
+            return Some(copied);
+        }
         let first = self.put_part(path, upload, number).await?;
         if self.world.sim.percent(70) {
             return Some(first);
@@ -125,6 +133,45 @@ impl Session {
         Some(UploadedPart {
             replaced: Some(first.named),
             ..second
+        })
+    }
+
+    /// Copies the key's current object into a part, if it has one that is not a multipart object.
+    async fn copy_part(&self, path: &ObjectPath, upload: &UploadId, number: u16) -> Option<UploadedPart> {
+        let node = self.world.sim.below(self.world.cluster.len());
+        let source = self.open(node, path).await?;
+        let etag = source.info().etag.clone();
+        etag.md5()?;
+        let body = self.world.journal.body(etag.as_str())?;
+        let range = 0..source.info().size;
+        let bucket = path.bucket.clone();
+        let origin = self.origin(None);
+        let target = PartTarget {
+            key: key(path),
+            upload: upload.clone(),
+            number,
+        };
+        let _exposure = self.expose(Change::CopyPart, node);
+        let copy = self.send(node, |store| async move {
+            store.copy_part(&origin, source, range, &bucket, &target).await
+        });
+        let Response::Received(Ok(part)) = copy.await else {
+            return None;
+        };
+        if part.etag != etag {
+            let problem = "a copied part has the wrong ETag".to_owned();
+            self.world.journal.fail_key(path.name(), problem);
+        }
+        self.world.counters.count("a part was copied");
+        let named = NamedPart {
+            number,
+            etag,
+            checksum: None,
+        };
+        Some(UploadedPart {
+            named,
+            body,
+            replaced: None,
         })
     }
 

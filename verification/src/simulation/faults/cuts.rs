@@ -46,6 +46,7 @@ pub(crate) enum Change {
     Copy,
     CreateUpload,
     PutPart,
+    CopyPart,
     CompleteUpload,
     AbortUpload,
     DeleteVersion,
@@ -59,6 +60,9 @@ pub(crate) enum Change {
     DeleteBucket,
     Settings,
     Permission,
+    Alias,
+    Policy,
+    Group,
     CreateKey,
     RenameKey,
     DeleteKey,
@@ -67,11 +71,11 @@ pub(crate) enum Change {
 
 impl Change {
     fn is_of_attribute(self) -> bool {
-        use Change::{Acl, Annotation, LegalHold, Permission, RenameKey, Retention, Settings, Tags};
-        [
-            Tags, Acl, LegalHold, Retention, Annotation, Settings, Permission, RenameKey,
-        ]
-        .contains(&self)
+        use Change::{
+            Acl, Alias, Annotation, Group, LegalHold, Permission, Policy, RenameKey, Retention, Settings, Tags,
+        };
+        [Tags, Acl, LegalHold, Retention, Annotation].contains(&self)
+            || [Settings, Permission, Alias, Policy, Group, RenameKey].contains(&self)
     }
 
     /// The event that counts the cuts during such requests.
@@ -82,6 +86,7 @@ impl Change {
             Change::Copy => "cuts: during a copy",
             Change::CreateUpload => "cuts: during the creation of an upload",
             Change::PutPart => "cuts: during the upload of a part",
+            Change::CopyPart => "cuts: during the copy of a part",
             Change::CompleteUpload => "cuts: during the completion of an upload",
             Change::AbortUpload => "cuts: during the abort of an upload",
             Change::DeleteVersion => "cuts: during the deletion of a version",
@@ -95,6 +100,9 @@ impl Change {
             Change::DeleteBucket => "cuts: during the deletion of a bucket",
             Change::Settings => "cuts: during a change of a bucket's settings",
             Change::Permission => "cuts: during a change of a permission",
+            Change::Alias => "cuts: during a change of an alias",
+            Change::Policy => "cuts: during a change of a policy",
+            Change::Group => "cuts: during a change of a group",
             Change::CreateKey => "cuts: during the creation of an access key",
             Change::RenameKey => "cuts: during the renaming of an access key",
             Change::DeleteKey => "cuts: during the deletion of an access key",
