@@ -173,7 +173,7 @@ impl<'a> OnceQuorum<'a> {
             for (member, call) in recipients.zip(copies) {
                 match reserved_stamp {
                     // A slow disk agrees quickly, because a reservation needs no flush. The write would then depend on it.
-                    Some(stamp) if self.route.silent.contains(&member) => {
+                    Some(stamp) if self.can_do_without(member) => {
                         self.attempt.postponed.push((member, stamp, call));
                     }
                     Some(stamp) => self.send_reservation(member, stamp, call),
@@ -200,7 +200,13 @@ impl<'a> OnceQuorum<'a> {
         self.call(member, Outgoing::Call(call, body), None);
     }
 
-    /// Sends the reservations of the silent members, because the others may not be a quorum.
+    /// Whether a member is silent, and those that are not form a quorum.
+    fn can_do_without(&self, member: NodeId) -> bool {
+        let silent = &self.route.silent;
+        silent.contains(&member) && self.place().sets.has_quorum(|other| !silent.contains(&other))
+    }
+
+    /// Sends the reservations of the silent members, because another member has failed or is late.
     fn send_postponed(&mut self) {
         for (member, stamp, call) in std::mem::take(&mut self.attempt.postponed) {
             self.send_reservation(member, stamp, call);
