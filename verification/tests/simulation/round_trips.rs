@@ -27,6 +27,8 @@ use trellis_verification::simulation::http;
 use Operation::*;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
+/// The approximate time that the replicas add to each round trip. In a long operation, it adds up to another one.
+const FLUSHES_PER_ROUND: Duration = Duration::from_millis(3);
 /// Longer than the time for which caches are refreshed.
 const PAUSE: Duration = Duration::from_secs(23);
 const SMALL: usize = 1000;
@@ -336,7 +338,8 @@ impl Client {
                 folders
             );
         }
-        elapsed.as_millis() / ROUND_TRIP.as_millis()
+        let round_time = ROUND_TRIP + FLUSHES_PER_ROUND;
+        (elapsed + round_time / 2).as_millis() / round_time.as_millis()
     }
 }
 
