@@ -49,15 +49,20 @@ mod extended {
     use crate::runs::{passing_run, require};
 
     const SHORT: &str = "--safety-max-s 10 --keys-max 3 --without shards --force cuts=true attributes=true";
-    /// Only the ordinary clients send these requests during the faults, and rarely.
-    const RARE: &str = "--profile varied --nodes 3 --safety-max-s 10 --spare processes --spare disks --spare layouts \
-        --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true cut-request=abort-upload,create-bucket,copy-part";
+    const ORDINARY: &str = "--profile varied --nodes 3 --safety-max-s 10 --spare processes --spare disks \
+        --spare layouts --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true";
+    /// The ordinary clients send these requests too rarely for a random cut.
+    const RARE: [&str; 4] = ["abort-upload", "copy-part", "create-bucket", "delete-bucket"];
 
     #[test]
     #[ignore = "extended"]
     fn every_kind_of_change_is_cut() {
+        let rare = RARE.map(|kind| format!("{ORDINARY} cut-request={kind}"));
+        let mut options = Vec::from_iter(rare.iter().map(String::as_str));
+        options.push(ORDINARY);
+        options.extend([SHORT; 20]);
         let counters = Counters::default();
-        Runs::search(&[SHORT, RARE, SHORT, SHORT], 200).until(|setup| {
+        Runs::search(&options, options.len()).at_least(1).until(|setup| {
             counters.add_all(&passing_run(setup).counters);
             let mut cuts = counters.counts();
             cuts.retain(|event, _| event.starts_with("cuts:"));
