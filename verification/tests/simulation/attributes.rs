@@ -51,13 +51,20 @@ mod extended {
     const SHORT: &str = "--safety-max-s 10 --keys-max 3 --without shards --force cuts=true attributes=true";
     const ORDINARY: &str = "--profile varied --nodes 3 --safety-max-s 10 --spare processes --spare disks \
         --spare layouts --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true";
-    /// The ordinary clients send these requests too rarely for a random cut.
-    const RARE: [&str; 4] = ["abort-upload", "copy-part", "create-bucket", "delete-bucket"];
+    /// Clients send these requests too rarely for a random cut.
+    const RARE: [&str; 6] = [
+        "abort-upload",
+        "copy-part",
+        "create-bucket",
+        "delete-bucket",
+        "create-key",
+        "delete-key",
+    ];
 
     #[test]
     #[ignore = "extended"]
     fn every_kind_of_change_is_cut() {
-        let rare = RARE.map(|kind| format!("{ORDINARY} cut-request={kind}"));
+        let rare = RARE.map(|kind| format!("{ORDINARY} attributes=true cut-request={kind}"));
         let mut options = Vec::from_iter(rare.iter().map(String::as_str));
         options.push(ORDINARY);
         options.extend([SHORT; 20]);
