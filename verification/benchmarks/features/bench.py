@@ -121,13 +121,13 @@ class Bench:
             self.measure(row, store, build(), clients=clients)
 
     def measure_listing(
-        self, row: str, store: Store, bucket: str, query: Query, *, entries: int, requests: int = 5
+        self, row: str, store: Store, bucket: str, query: Query, *, entries: int, requests: int = 5, units: int = 1
     ) -> None:
-        """Measures the first page of a listing. A page with a wrong number of entries does not count."""
+        """Measures the first page of a listing, as `units` units. A page with too many or few entries does not count."""
         if "versions" not in query:
             query = {"list-type": 2, **query}
         batch = [store.request("GET", f"/{bucket}", query)] * requests
-        responses = self.measure(row, store, batch, rounds=min(requests, ROUNDS), clients=1)
+        responses = self.measure(row, store, batch, units=requests * units, rounds=min(requests, ROUNDS), clients=1)
         if not responses:
             return
         found = len(LISTING_ENTRY.findall(responses[0].body))

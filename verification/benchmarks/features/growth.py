@@ -94,6 +94,17 @@ def many_versions(bench: Bench, store: Store, factor: int) -> None:
     bench.measure_listing(at("LIST past delete markers", factor), store, bucket, {}, entries=1)
 
 
+def many_deleted_directories(bench: Bench, store: Store, factor: int) -> None:
+    """One pass over the delete markers has a constant cost per marker, unlike one pass for each directory."""
+    bucket = store.create_bucket(is_versioned=True)
+    keys = [f"{directory:04}/{file:02}" for directory in range(bench.count(10) * factor) for file in range(60)]
+    # A listing reads only the delete marker of each key, so the files need not have existed.
+    store.send_all(store.deletes(bucket, keys), clients=1)
+    store.send_all(store.puts(bucket, ["last"], 100))
+    row = at("deleted directories in a LIST, per marker", factor)
+    bench.measure_listing(row, store, bucket, {"delimiter": "/"}, entries=1, units=len(keys))
+
+
 def many_buckets(bench: Bench, store: Store, factor: int) -> None:
     count = bench.count(100) * factor
     file = store.directory / "cluster.toml"
@@ -125,6 +136,7 @@ def sizes(bench: Bench) -> None:
         with trellis(bench.workspace) as store:
             many_objects(bench, store, factor)
             many_versions(bench, store, factor)
+            many_deleted_directories(bench, store, factor)
         with trellis(bench.workspace) as store:
             many_buckets(bench, store, factor)
         with trellis_dev(bench.workspace, "--lifecycle-day", 1) as store:
