@@ -8,7 +8,6 @@ import contextlib
 import gzip
 import http.client
 import os
-import re
 import ssl
 import subprocess
 import time
@@ -22,8 +21,8 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from harness import Process, reserve_ports, until
+from proxies import Edits, Proxy, Site, caddy, code_blocks, nginx, traefik
 
-MANUAL = (Path(os.environ["CLIENTS"]).parent.parent / "docs/deploy/reverse-proxy.md").read_text()
 BUCKET = f"proxies-{os.environ['RUN']}"
 STORE = urlsplit(os.environ["AWS_ENDPOINT_URL"]).netloc
 IS_BRIEF = "BRIEF" in os.environ
@@ -32,55 +31,6 @@ START_TIMEOUT_S = 60
 # Longer than the default timeouts of Traefik and nginx.
 SLOW_UPLOAD_S = 65
 PAGE = b"<p>A page that compresses well.</p>\n" * 2000
-
-Edits = dict[str, str]
-# Writes a configuration for a port into a directory, and returns the command.
-Proxy = Callable[[Path, int, Edits], list[str]]
-
-
-def documented(heading: str, edits: Edits) -> list[str]:
-    """The code blocks in a section of the manual, with replacements."""
-    section = MANUAL.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    text = "\0".join(re.findall(r"```\w*\n(.*?)```", section, re.DOTALL))
-    for old, new in ({"127.0.0.1:3900": STORE} | edits).items():
-        assert old in text, f"the configuration of {heading} does not contain {old!r}"
-        text = text.replace(old, new)
-    return text.split("\0")
-
-
-def nginx(directory: Path, port: int, edits: Edits) -> list[str]:
-    [server] = documented("nginx", edits)
-    kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-    paths = " ".join(f"{kind}_temp_path {directory}/{kind};" for kind in kinds)
-    (directory / "nginx.conf").write_text(f"""
-        daemon off; master_process off; pid {directory}/pid; error_log stderr;
-        events {{}}
-        http {{
-            access_log off; {paths}
-            gzip on;  # As in Debian's nginx.conf.
-            proxy_cache_path {directory}/cache keys_zone=objects:1m;
-            server {{
-                listen 127.0.0.1:{port} ssl http2; ssl_certificate {CERTIFICATE}; ssl_certificate_key {KEY};
-                {server}
-            }}
-        }}""")
-    return ["nginx", "-c", f"{directory}/nginx.conf"]
-
-
-def caddy(directory: Path, port: int, edits: Edits) -> list[str]:
-    address = f"https://localhost:{port} {{\nbind 127.0.0.1\ntls {CERTIFICATE} {KEY}"
-    [site] = documented("Caddy", edits | {"s3.example.org {": address})
-    (directory / "Caddyfile").write_text("{\nadmin off\nauto_https off\nocsp_stapling off\n}\n" + site)
-    return ["caddy", "run", "--config", f"{directory}/Caddyfile"]
-
-
-def traefik(directory: Path, port: int, edits: Edits) -> list[str]:
-    local = {'":443"': f'"127.0.0.1:{port}"', "s3.example.org": "localhost", "/etc/traefik": str(directory)}
-    static, dynamic = documented("Traefik", edits | local | {"/etc/ssl/s3": str(KEY.parent)})
-    (directory / "traefik.yml").write_text(static + "global: {checkNewVersion: false, sendAnonymousUsage: false}\n")
-    (directory / "trellis.yml").write_text(dynamic)
-    return ["traefik", f"--configFile={directory}/traefik.yml"]
-
 
 COMPRESSING: dict[Proxy, Edits] = {
     nginx: {"gzip off;": "gzip_types *;"},
@@ -113,7 +63,8 @@ def running(proxy: Proxy, edits: Edits, probe: str = "/health/live") -> Iterator
     (port,) = reserve_ports(1)
     directory = Path(str(port)).resolve()
     directory.mkdir(exist_ok=True)
-    with Process(proxy(directory, port, edits), directory / "log") as process:
+    site = Site(directory, port, CERTIFICATE, KEY, {"127.0.0.1:3900": STORE} | edits)
+    with Process(proxy(site), directory / "log") as process:
         until("it serves", lambda: get(port, probe)[0] == 200, process, timeout_s=START_TIMEOUT_S, ignoring=(OSError,))
         yield port
 
@@ -238,7 +189,7 @@ def check_mistakes() -> None:
 
 def check_variants() -> None:
     for setup, edits in {
-        "the documented cache": {"proxy_buffering off;": MANUAL.split("## Caching")[1].split("```")[1][len("nginx") :]},
+        "the documented cache": {"proxy_buffering off;": code_blocks("Caching")[0]},
         "another Accept-Encoding": {"gzip off;": 'proxy_set_header Accept-Encoding "gzip, br";'},
     }.items():
         with running(nginx, edits) as port:
