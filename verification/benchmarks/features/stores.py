@@ -7,7 +7,7 @@ import shutil
 import ssl
 import tempfile
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Self
 
@@ -26,6 +26,12 @@ FIRST_BUCKET = "first"
 VERSIONING = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
+def cpu_s(processes: Iterable[Process]) -> float:
+    """The total CPU time. It comes from the CPU clocks, because /proc counts only ticks of 10 ms."""
+    # This is the ID that clock_getcpuclockid(3) returns on Linux. Python has no binding for that function.
+    return sum(time.clock_gettime(~process.pid << 3 | 2) for process in processes)
+
+
 class Store(Client):
     """The processes of one store, and a client for its first node. The end of a `with` block removes the store."""
 
@@ -38,21 +44,21 @@ class Store(Client):
         self.cli_prefix: list[object] = []
         self.cli_suffix: list[object] = []
         self._workspace = workspace
-        self._processes: list[Process] = []
+        self.processes: list[Process] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        while self._processes:
+        while self.processes:
             self.kill_last_node()
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def spawn(self, *arguments: object, variables: Variables | None = None) -> None:
-        self._processes.append(self._workspace.spawn(arguments, self.directory, variables))
+        self.processes.append(self._workspace.spawn(arguments, self.directory, variables))
 
     def kill_last_node(self) -> None:
-        kill(self._processes.pop())
+        kill(self.processes.pop())
 
     def cli(self, *arguments: object, ok: Collection[int] = (0,)) -> str:
         return command(*self.cli_prefix, *arguments, *self.cli_suffix, ok=ok)
@@ -62,7 +68,7 @@ class Store(Client):
         until(
             description,
             condition,
-            *self._processes,
+            *self.processes,
             timeout_s=WAIT_TIMEOUT_S,
             interval_s=interval_s,
             ignoring=(OSError, Failure),
@@ -88,9 +94,7 @@ class Store(Client):
         return bucket
 
     def cpu_s(self) -> float:
-        """The CPU time of all nodes. It comes from their CPU clocks, because /proc counts only ticks of 10 ms."""
-        # This is the ID that clock_getcpuclockid(3) returns on Linux. Python has no binding for that function.
-        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self._processes)
+        return cpu_s(self.processes)
 
     def written_bytes(self) -> int:
         return self._sum_of_field("io", "write_bytes")
@@ -99,7 +103,7 @@ class Store(Client):
         return self._sum_of_field("status", "VmRSS") / KIB
 
     def _sum_of_field(self, file: str, field: str) -> int:
-        texts = (Path(f"/proc/{process.pid}/{file}").read_text() for process in self._processes)
+        texts = (Path(f"/proc/{process.pid}/{file}").read_text() for process in self.processes)
         return sum(int(value) for text in texts for value in re.findall(rf"^{field}:\s+(\d+)", text, re.MULTILINE))
 
 

@@ -24,12 +24,12 @@ class Options:
     """The options that affect the workloads. `--help` describes them."""
 
     trellis: Path
-    stores: Collection[str]
-    seed: int
-    scale: float
-    objects: int
-    parts: int
-    minio_host: str
+    stores: Collection[str] = ()
+    seed: int = 0
+    scale: float = 1
+    objects: int = 10_000
+    parts: int = 2000
+    minio_host: str = HOST
 
 
 def environment(variables: Variables | None) -> dict[str, str]:
@@ -77,7 +77,7 @@ class Workspace:
         key = directory / "private.key"
         request = (
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=benchmark "
-            f"-addext subjectAltName=IP:{HOST} -addext basicConstraints=CA:FALSE"
+            f"-addext subjectAltName=IP:{HOST},DNS:localhost -addext basicConstraints=CA:FALSE"
         )
         command("openssl", *request.split(), "-out", certificate, "-keyout", key)
         return certificate, key
