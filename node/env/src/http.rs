@@ -78,8 +78,7 @@ pub enum HttpError {
 impl HttpClient {
     /// Creates a client, and loads its certificate authorities.
     pub fn new(env: &Env, authorities: Authorities<'_>) -> Result<HttpClient, HttpError> {
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
         let tls = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .dangerous()

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::hmac;
 use reqwest::{Certificate, Method, StatusCode, Url};
-use ring::digest::{SHA256, digest};
-use ring::hmac;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -34,8 +34,7 @@ impl Client {
         let url = Url::parse(&variable(endpoint)?).ok().filter(Url::has_host);
         let url = url.ok_or(format!("{endpoint} must be a URL, such as http://127.0.0.1:3900"))?;
         // This fails only if the provider is already installed.
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let mut http = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT);
         if let Ok(path) = variable("AWS_CA_BUNDLE") {
             let bundle = std::fs::read(&path).map_err(|error| format!("cannot read {path}: {error}"))?;

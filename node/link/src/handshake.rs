@@ -15,7 +15,7 @@ mod generations;
 use std::io;
 use std::sync::Arc;
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use ring::rand::SystemRandom;
-use ring::signature::{Ed25519KeyPair, KeyPair};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use trellis_env::hex::{hex, unhex};
 use trellis_env::secret_file::{self, SecretFileError};
 
@@ -108,8 +108,8 @@ impl ClusterSecret {
 
     /// Identifies the secret without revealing it. Data directories store this value, so it must never change.
     pub fn fingerprint(&self) -> [u8; 8] {
-        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &self.0);
-        let tag = ring::hmac::sign(&key, b"trellis cluster secret fingerprint 1");
+        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &self.0);
+        let tag = aws_lc_rs::hmac::sign(&key, b"trellis cluster secret fingerprint 1");
         *tag.as_ref().first_chunk().expect("the tag has 32 bytes")
     }
 }

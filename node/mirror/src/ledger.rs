@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use ring::digest;
+use aws_lc_rs::digest;
 use serde::Serialize;
 use trellis_locks::Mutex;
 use trellis_s3api::object::hex;

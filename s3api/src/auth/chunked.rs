@@ -9,10 +9,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::{Buf as _, Bytes};
 use futures_core::Stream;
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
-use sha2::{Digest as _, Sha256};
 use trellis_locks::Mutex;
 
 use super::{ChunkSigner, Trailer};
@@ -129,7 +129,7 @@ enum State {
     Data {
         remaining: u64,
         signature: String,
-        hash: Sha256,
+        hash: digest::Context,
     },
     /// Reading the CRLF after the data of a chunk.
     LineEnd,
@@ -224,7 +224,7 @@ impl Decoder {
         self.state = State::Data {
             remaining,
             signature,
-            hash: Sha256::new(),
+            hash: digest::Context::new(&SHA256),
         };
         if remaining == 0 {
             self.check_chunk_signature()?;
@@ -245,7 +245,7 @@ impl Decoder {
     fn check_chunk_signature(&mut self) -> Result<(), BodyError> {
         match (&mut self.signer, &self.state) {
             (Some(signer), State::Data { signature, hash, .. }) => {
-                let is_valid = signer.check_chunk(hash.clone().finalize().into(), signature);
+                let is_valid = signer.check_chunk(hash.clone().finish().as_ref(), signature);
                 if is_valid {
                     Ok(())
                 } else {

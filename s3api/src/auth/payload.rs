@@ -1,12 +1,12 @@
 //! Determines from the request headers how a body is framed and verified.
 
 use hyper::header::HeaderMap;
-use sha2::{Digest as _, Sha256};
 use trellis_locks::Mutex;
 
 use super::chunked;
 use super::signature::ChunkSigner;
 use crate::body::ByteSource;
+use crate::checksum::sha256;
 use crate::http::error::{Code, S3Error};
 use crate::object::unhex;
 
@@ -52,7 +52,7 @@ impl Payload {
                 Ok(Payload::Chunks(None, trailer))
             }
             // A body with the hash of the empty string cannot contain framing.
-            Payload::Hash(hash) if chunked::is_framed(headers) && hash != <[u8; 32]>::from(Sha256::digest(b"")) => {
+            Payload::Hash(hash) if chunked::is_framed(headers) && hash != sha256(b"") => {
                 let text = "The x-amz-content-sha256 header describes a plain body, but the other headers declare \
                             aws-chunked encoding. Send x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER, or a plain \
                             body without x-amz-decoded-content-length.";

@@ -4,11 +4,11 @@
 //! arbitrary regions, or for none. The signature must cover the body, whose hash clients usually do not send.
 
 use hyper::http::request::Parts;
-use sha2::{Digest as _, Sha256};
 
 use super::scheme::{self, AnyAuthParams};
 use super::{Service, Verifier, check_scope, check_signed_headers, check_time, find_signed_hash, token, unknown_key};
 use crate::bucket::AccessKey;
+use crate::checksum::sha256;
 use crate::http::clock::WallTime;
 use crate::http::error::S3Error;
 use crate::http::uri::Query;
@@ -57,7 +57,7 @@ pub(crate) async fn authenticate<'r, F: Future<Output = Result<Option<Verifier>,
     let key = AccessKey(params.access_key.to_owned());
     let verifier = find_verifier(key.clone(), token).await?;
     let verifier = verifier.ok_or_else(|| unknown_key(&key))?;
-    let (secret, hash) = (&verifier.signer.credential.secret, hex(&Sha256::digest(body)));
+    let (secret, hash) = (&verifier.signer.credential.secret, hex(&sha256(body)));
     find_signed_hash(&params, parts, service, secret, &[&hash])?;
     Ok(Some((key, verifier)))
 }

@@ -3,13 +3,12 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use hyper::http::request::Parts;
 use memchr::{memchr, memchr2};
-use ring::digest::{SHA256, digest};
-use ring::hmac::{self, HMAC_SHA256};
-use sha2::{Digest as _, Sha256};
 
 use crate::bucket::Secret;
+use crate::checksum::sha256;
 use crate::http::uri::{decode_bytes, encode, is_unreserved};
 use crate::object::{hex, unhex};
 
@@ -87,26 +86,22 @@ impl ChunkSigner {
     }
 
     /// Verifies the signature of the next chunk, given the SHA-256 of its data.
-    pub(in super::super) fn check_chunk(&mut self, sha256: [u8; 32], signature: &str) -> bool {
-        let empty = hex(&Sha256::digest(b""));
-        let (
-            ChunkSigner {
-                date, scope, previous, ..
-            },
-            hash,
-        ) = (&*self, hex(&sha256));
+    pub(in super::super) fn check_chunk(&mut self, hash: &[u8], signature: &str) -> bool {
+        let ChunkSigner {
+            date, scope, previous, ..
+        } = &*self;
+        let empty = hex(&sha256(b""));
+        let hash = hex(hash);
         let text = format!("AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{scope}\n{previous}\n{empty}\n{hash}");
         self.advance(&text, signature)
     }
 
     /// Verifies the signature of the trailers, given in canonical form: `name:value` and a line feed for each.
     pub(in super::super) fn check_trailer(&mut self, trailers: &str, signature: &str) -> bool {
-        let (
-            ChunkSigner {
-                date, scope, previous, ..
-            },
-            hash,
-        ) = (&*self, hex(&Sha256::digest(trailers)));
+        let ChunkSigner {
+            date, scope, previous, ..
+        } = &*self;
+        let hash = hex(&sha256(trailers.as_bytes()));
         let text = format!("AWS4-HMAC-SHA256-TRAILER\n{date}\n{scope}\n{previous}\n{hash}");
         self.advance(&text, signature)
     }
@@ -120,8 +115,7 @@ impl ChunkSigner {
 
 /// The text that a signature covers.
 pub(super) fn string_to_sign(date: &str, scope: &Scope<'_>, canonical_request: &str) -> String {
-    // A session token can double the length of the request. On CPUs without SHA instructions, `ring` is faster.
-    let hash = hex(digest(&SHA256, canonical_request.as_bytes()).as_ref());
+    let hash = hex(&sha256(canonical_request.as_bytes()));
     ["AWS4-HMAC-SHA256", date, &scope.text(), &hash].join("\n")
 }
 
@@ -303,7 +297,7 @@ mod tests {
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let seed = "4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9";
         let mut signer = ChunkSigner::new(key, "20130524T000000Z", &scope(), seed);
-        let sha256 = |len: usize| Sha256::digest(vec![b'a'; len]).into();
+        let hash = |len: usize| sha256(&vec![b'a'; len]);
         let signatures = [
             (
                 65_536,
@@ -313,9 +307,9 @@ mod tests {
             (0, "b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9"),
         ];
         for (len, signature) in signatures {
-            assert!(signer.check_chunk(sha256(len), signature), "chunk of {len}");
+            assert!(signer.check_chunk(&hash(len), signature), "chunk of {len}");
         }
-        assert!(!signer.check_chunk(sha256(0), signatures[0].1));
+        assert!(!signer.check_chunk(&hash(0), signatures[0].1));
     }
 
     #[test]

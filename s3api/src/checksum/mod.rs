@@ -100,8 +100,7 @@ pub struct Hasher(State);
 enum State {
     Crc(Crc, crc_fast::Digest),
     Sha1(sha1::Sha1),
-    /// On CPUs without SHA instructions, `ring` is faster than `sha2`.
-    Sha256(ring::digest::Context),
+    Sha256(aws_lc_rs::digest::Context),
     Sha512(sha2::Sha512),
     Md5(Md5),
     Xxhash64(XxHash64),
@@ -197,7 +196,7 @@ impl Algorithm {
             Algorithm::Crc32c => Crc::Crc32c.start(),
             Algorithm::Crc64Nvme => Crc::Crc64Nvme.start(),
             Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
-            Algorithm::Sha256 => State::Sha256(ring::digest::Context::new(&ring::digest::SHA256)),
+            Algorithm::Sha256 => State::Sha256(aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256)),
             Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
             Algorithm::Md5 => State::Md5(Md5::default()),
             Algorithm::Xxhash64 => State::Xxhash64(XxHash64::with_seed(0)),
@@ -446,3 +445,9 @@ impl Digests {
 
 #[cfg(test)]
 mod tests;
+
+/// The SHA-256 of `bytes`. On CPUs without SHA instructions, `aws-lc-rs` computes it faster than `sha2`.
+pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes);
+    digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
+}

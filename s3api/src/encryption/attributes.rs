@@ -2,8 +2,8 @@
 
 use aes::Aes256;
 use aes::cipher::{BlockCipherDecrypt as _, BlockCipherEncrypt as _, KeyInit as _};
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use base64_simd::STANDARD as BASE64;
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 
 use super::KeyRing;
 use super::cipher::{BodyKey, Scheme, SecretKey};

@@ -11,10 +11,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 use futures_util::{TryStreamExt as _, stream};
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 
 use super::cipher::BodyKey;
 use crate::error::StoreError;

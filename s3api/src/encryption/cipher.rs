@@ -5,11 +5,11 @@
 use std::fmt;
 
 use aes::Aes256;
+use aws_lc_rs::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 use bytes::{Bytes, BytesMut};
 use ctr::Ctr128BE;
 use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use hmac::{Hmac, KeyInit, Mac};
-use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 use sha2::Sha256;
 
 use super::chunks::{Encryptor, StreamId};

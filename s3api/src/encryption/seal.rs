@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 
 use super::cipher::{BodyKey, Scheme, SecretKey};
 use super::customer::CustomerKey;

@@ -1,7 +1,7 @@
 //! A key ring for unit tests.
 
 use async_trait::async_trait;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 use super::{ClusterKey, KeyRing};
 use crate::error::StoreError;

@@ -19,7 +19,6 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use sha2::{Digest as _, Sha256};
 
 use super::S3Server;
 use super::k2v::K2v;
@@ -29,6 +28,7 @@ use crate::access::identity::{Identity, Signer};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload, Verifier};
 use crate::bucket::{AccessKey, Caller, Credential};
+use crate::checksum::sha256;
 use crate::error::StoreError;
 use crate::http::budget::account::Account;
 use crate::http::budget::meter;
@@ -257,7 +257,7 @@ impl<P: PortalHandler> Portal<P> {
             return Ok((caller, body));
         }
         let body = self.body(parts, raw_body, Payload::Unsigned).await?;
-        let hash = HeaderValue::try_from(hex(&Sha256::digest(&body))).map_err(|_| Code::InternalError)?;
+        let hash = HeaderValue::try_from(hex(&sha256(&body))).map_err(|_| Code::InternalError)?;
         parts.headers.insert(HASH_HEADER, hash);
         let (caller, _) = self.authenticate(parts).await?;
         Ok((caller, body))

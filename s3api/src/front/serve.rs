@@ -109,7 +109,11 @@ impl S3Server {
     }
 
     /// Like [`S3Server::serve`], on ports that may use TLS.
-    pub async fn serve_ports(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+    pub async fn serve_ports(&self, mut ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+        // Many clients wait for `100 Continue` before they upload, and the HTTP library sends it only in HTTP/1.1.
+        for certificates in ports.iter_mut().filter_map(|port| port.certificates.as_mut()) {
+            *certificates = certificates.preferring_http1();
+        }
         serve(Arc::new(Arc::clone(&self.state)), ports, shutdown).await;
     }
 

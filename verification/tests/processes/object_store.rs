@@ -19,8 +19,7 @@ struct Fixture {
 impl Fixture {
     async fn start() -> Self {
         // The HTTP client needs a TLS cryptography provider. Another test may have installed it already.
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let launch = launch(directory.path(), 3, Shape::Dev);
         let cluster = Cluster::start(&launch).await.unwrap();

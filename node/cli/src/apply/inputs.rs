@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use trellis_admin::{bucket_name, check_key_id, check_key_secret};
 use trellis_env::secret_file;

@@ -7,8 +7,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use hyper::StatusCode;
-use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use trellis_admin::{
     BucketDocuments, BucketSummary, Client, ClientError, KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights,

@@ -19,8 +19,7 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub(super) fn new(roots: RootCertStore, configured: Vec<CertificateDer<'static>>) -> Verifier {
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
         Verifier {
             roots,
             configured,

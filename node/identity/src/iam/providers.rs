@@ -106,7 +106,7 @@ fn provider_name(issuer: &str) -> String {
         true => host,
         false => format!(
             "{host}-{}",
-            hex(&ring::digest::digest(&ring::digest::SHA256, name.as_bytes()).as_ref()[..4])
+            hex(&aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes()).as_ref()[..4])
         ),
     }
 }

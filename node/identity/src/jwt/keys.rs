@@ -116,7 +116,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode_to_vec(text.trim_end_matches('=')).ok()
 }
 
-/// Decodes a big-endian integer. Some providers start it with a zero byte, which `ring` rejects.
+/// Decodes a big-endian integer. Some providers start it with a zero byte, which `aws-lc-rs` rejects.
 fn integer(text: &str, size: RangeInclusive<usize>) -> Option<Vec<u8>> {
     let bytes: Vec<u8> = decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect();
     size.contains(&bytes.len()).then_some(bytes)

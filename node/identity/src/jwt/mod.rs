@@ -3,7 +3,6 @@
 //! The key that verifies a token always comes from the provider's set. The headers `jwk`, `jku`, `x5u` and `x5c`, with
 //! which a token could supply its own key, are ignored.
 
-mod crypto;
 mod keys;
 #[cfg(test)]
 mod tests;
@@ -115,7 +114,6 @@ impl<'t> Token<'t> {
                 id.unwrap_or_default()
             )));
         }
-        crypto::install();
         // The library would read the system clock instead of the node's, so the claims are checked separately.
         let mut validation = Validation::new(self.algorithm);
         validation.required_spec_claims.clear();

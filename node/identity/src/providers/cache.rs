@@ -292,5 +292,5 @@ fn source(provider: &Provider) -> String {
         provider.settings.uses_discovery(),
     );
     let json = serde_json::to_vec(&inputs).expect("it contains no map");
-    trellis_env::hex::hex(ring::digest::digest(&ring::digest::SHA256, &json).as_ref())
+    trellis_env::hex::hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &json).as_ref())
 }

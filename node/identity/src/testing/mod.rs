@@ -4,13 +4,13 @@ pub mod fuzzing;
 
 use std::sync::Arc;
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use base64_simd::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, StatusCode};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 use trellis_env::Boxed;
 use trellis_locks::{Mutex, MutexGuard};
@@ -71,7 +71,7 @@ impl Issuer {
 fn new_key() -> EcdsaKeyPair {
     let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
     let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("the system has randomness");
-    EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("a generated key is valid")
+    EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref()).expect("a generated key is valid")
 }
 
 fn unsigned_token(header: &[u8], claims: &[u8]) -> String {

@@ -1,8 +1,8 @@
 //! Signature Version 4.
 
+use aws_lc_rs::{digest, hmac};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ring::{digest, hmac};
 use trellis_s3api::object::hex;
 
 use crate::error::{Error, Result};

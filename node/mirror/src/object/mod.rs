@@ -12,8 +12,8 @@ pub(crate) mod locks;
 pub(crate) mod tags;
 pub(crate) mod tokens;
 
+use aws_lc_rs::digest;
 use hyper::Method;
-use ring::digest;
 use trellis_s3api::object::import::INSPECT;
 
 use crate::bucket::{BUCKET_ACL, Bucket, Reading, Version};

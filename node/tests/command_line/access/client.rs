@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use ring::digest;
+use aws_lc_rs::digest;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use trellis_testkit::sign::{ALGORITHM, Message, Signer, sha256_hex, timestamp};

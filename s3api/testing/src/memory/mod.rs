@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::access::identity::Identity;

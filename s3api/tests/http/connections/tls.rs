@@ -53,8 +53,7 @@ impl TlsServer {
         roots
             .add(CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap())
             .unwrap();
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut client = client.unwrap().with_root_certificates(roots).with_no_client_auth();
         client.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
@@ -98,8 +97,8 @@ async fn objects_are_written_and_read_over_tls() {
 }
 
 #[tokio::test]
-async fn alpn_selects_the_http_version() {
-    let tls = TlsServer::start(S3ServerConfig::default(), &[b"h2", b"http/1.1"]).await;
+async fn client_that_offers_only_http2_can_use_it() {
+    let tls = TlsServer::start(S3ServerConfig::default(), &[b"h2"]).await;
     let mut stream = tls.connect().await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     // The server responds to the preface and an empty `SETTINGS` frame with its own `SETTINGS` frame (type 4).
@@ -110,11 +109,21 @@ async fn alpn_selects_the_http_version() {
     let mut frame = [0; 9];
     stream.read_exact(&mut frame).await.unwrap();
     assert_eq!(frame[3], 4);
-    let http_1_only = TlsServer::start(S3ServerConfig::default(), &[b"http/1.1"]).await;
-    assert_eq!(
-        http_1_only.connect().await.get_ref().1.alpn_protocol(),
-        Some(&b"http/1.1"[..])
-    );
+}
+
+#[tokio::test]
+async fn client_that_prefers_http2_gets_http1_and_its_continue() {
+    let tls = TlsServer::start(S3ServerConfig::default(), &[b"h2", b"http/1.1"]).await;
+    tls.server.put("/bucket", "").await.expect(200, "");
+    let mut stream = tls.connect().await;
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
+    let upload = Request::new("PUT", "/bucket/key").body("x");
+    let bytes = upload.unsigned("expect", "100-continue").bytes("s3.example");
+    let (_, headers) = bytes.split_last().unwrap();
+    stream.write_all(headers).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 100");
 }
 
 #[tokio::test]

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest;
 use futures_util::{FutureExt, StreamExt, stream};
-use ring::digest;
 use trellis_env::Boxed;
 use trellis_locks::Mutex;
 use trellis_s3api::object::hex;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ring::digest;
+use aws_lc_rs::digest;
 use trellis_s3api::object::hex;
 
 use super::bodies::{Bodies, Body};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ring::digest;
+use aws_lc_rs::digest;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use trellis_env::hex::hex;
 use trellis_locks::Mutex;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ring::digest;
+use aws_lc_rs::digest;
 use tempfile::NamedTempFile;
 use trellis_locks::Mutex;
 use trellis_s3api::object::hex;

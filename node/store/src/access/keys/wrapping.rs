@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use blake2::Blake2bMac;
 use blake2::digest::consts::U32;
 use blake2::digest::{KeyInit, Mac};
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use trellis_env::Random;
 use trellis_link::{ClusterSecret, Keychain};
 use trellis_locks::RwLock;

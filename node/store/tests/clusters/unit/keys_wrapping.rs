@@ -1,7 +1,7 @@
 //! Tests of `keys::wrapping`.
 
+use aws_lc_rs::rand::SystemRandom;
 use proptest::prelude::{any, prop_assert_eq, proptest};
-use ring::rand::SystemRandom;
 use trellis_store::access::keys::wrapping::SecretWrapping;
 use trellis_strategies::any_value;
 

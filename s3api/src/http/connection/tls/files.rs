@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -141,8 +141,7 @@ impl CertificateFiles {
 
     pub(super) fn read(&self) -> Result<CertifiedKey, UnusableCertificate> {
         let chain = self.chain()?;
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let provider = ring::default_provider();
+        let provider = aws_lc_rs::default_provider();
         let pair_with_key = |chain| {
             CertifiedKey::from_der(chain, self.private_key()?, &provider).map_err(|error| self.classify_error(error))
         };

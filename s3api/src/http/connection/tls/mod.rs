@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::verify_server_name;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -35,8 +35,9 @@ use validity::Validity;
 
 /// The interval at which the files are checked for changes.
 const POLL_INTERVAL_MS: u64 = 5_000;
-/// The ALPN protocols, in order of preference.
-const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+// The names of the ALPN protocols.
+const HTTP1: &[u8] = b"http/1.1";
+const HTTP2: &[u8] = b"h2";
 /// The first byte of every TLS connection: the content type of a handshake record.
 pub(super) const HANDSHAKE_RECORD: u8 = 22;
 /// The response to a client that does not start with a TLS handshake.
@@ -49,12 +50,14 @@ const LINGER_MAX_MS: u64 = 1_000;
 
 /// The certificates of a server. Clones share the state.
 #[derive(Clone)]
-pub struct Certificates(Arc<Shared>);
+pub struct Certificates {
+    shared: Arc<Shared>,
+    config: Arc<ServerConfig>,
+}
 
 struct Shared {
     files: Vec<CertificateFiles>,
     keys: Arc<Keys>,
-    config: Arc<ServerConfig>,
     /// Held while the files are read, so network threads must not take it.
     state: Mutex<WatchState>,
     reports: Mutex<Reports>,
@@ -85,20 +88,17 @@ impl Certificates {
         // Take the metadata first, so that a file that changes while it is read is reloaded later.
         let fingerprints = fingerprints(&files);
         let keys = Arc::new(Keys(Mutex::new(Arc::new(read_all(&files)?))));
-        #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-        let mut provider = ring::default_provider();
-        // rustls would prefer P-384, for which clients send no key share. That costs a round trip and a millisecond.
-        provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
+        let provider = aws_lc_rs::default_provider();
         let builder = ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
         let mut config = builder
             .expect("the provider has suites for all versions")
             .with_no_client_auth()
             .with_cert_resolver(keys.clone());
-        config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        if let Ok(ticketer) = ring::Ticketer::new() {
+        config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
+        if let Ok(ticketer) = aws_lc_rs::Ticketer::new() {
             config.ticketer = ticketer;
         }
-        Ok(Certificates(Arc::new(Shared {
+        let shared = Shared {
             state: Mutex::new(WatchState {
                 loaded: fingerprints.clone(),
                 last_polled: fingerprints,
@@ -109,41 +109,59 @@ impl Certificates {
             }),
             files,
             keys,
+        };
+        Ok(Certificates {
+            shared: Arc::new(shared),
             config: Arc::new(config),
-        })))
+        })
+    }
+
+    /// The same certificates, for a port that uses HTTP/2 only if the client does not offer HTTP/1.1.
+    pub(crate) fn preferring_http1(&self) -> Certificates {
+        Certificates {
+            shared: Arc::clone(&self.shared),
+            config: self.config_with(&[HTTP1, HTTP2]),
+        }
+    }
+
+    /// The configuration with these ALPN protocols, in order of preference.
+    fn config_with(&self, protocols: &[&[u8]]) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::clone(&self.config);
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        Arc::new(config)
     }
 
     /// Warnings about certificates that clients reject at the time `now`, or will reject soon.
     pub fn warnings(&self, now: WallTime) -> Vec<String> {
-        let keys = self.0.keys.get();
-        let pairs = self.0.files.iter().zip(keys.iter());
+        let keys = self.shared.keys.get();
+        let pairs = self.shared.files.iter().zip(keys.iter());
         let warnings = pairs.filter_map(|(files, key)| validity::at_time(key, now).warning(files));
         warnings.collect()
     }
 
     /// Whether one of the certificates is valid for this host name.
     pub fn covers(&self, host: &str) -> bool {
-        self.0.keys.get().iter().any(|key| is_valid_for_name(key, host))
+        self.shared.keys.get().iter().any(|key| is_valid_for_name(key, host))
     }
 
     /// The file of each certificate in use, and the last second in which it is valid.
     pub fn expiries(&self) -> Vec<(PathBuf, WallTime)> {
-        let keys = self.0.keys.get();
-        let pairs = self.0.files.iter().zip(keys.iter());
+        let keys = self.shared.keys.get();
+        let pairs = self.shared.files.iter().zip(keys.iter());
         let expiries = pairs.filter_map(|(files, key)| Some((files.certificate.clone(), validity::period(key)?.1)));
         expiries.collect()
     }
 
     /// Why the current files cannot be loaded, if the latest reload failed.
     pub fn reload_failure(&self) -> Option<String> {
-        self.0.reports.lock().failure.clone()
+        self.shared.reports.lock().failure.clone()
     }
 
     /// Reads the files now and logs the result. If they are unusable, the previous certificates remain in use. Blocks.
     pub fn reload(&self) {
-        let mut state = self.0.state.lock();
-        state.last_polled = fingerprints(&self.0.files);
-        self.0.reports.lock().failure = None;
+        let mut state = self.shared.state.lock();
+        state.last_polled = fingerprints(&self.shared.files);
+        self.shared.reports.lock().failure = None;
         self.replace_keys(&mut state);
     }
 
@@ -162,8 +180,8 @@ impl Certificates {
     /// Reloads changed files once they are the same in two consecutive checks, because a pair is not replaced
     /// atomically.
     fn reload_if_changed(&self) {
-        let mut state = self.0.state.lock();
-        let current = fingerprints(&self.0.files);
+        let mut state = self.shared.state.lock();
+        let current = fingerprints(&self.shared.files);
         let is_stable = current == state.last_polled;
         state.last_polled.clone_from(&current);
         // A failure is retried, because its cause may be outside the files, such as a shortage of file descriptors.
@@ -174,10 +192,10 @@ impl Certificates {
 
     fn replace_keys(&self, state: &mut WatchState) {
         state.loaded.clone_from(&state.last_polled);
-        let (result, mut reports) = (read_all(&self.0.files), self.0.reports.lock());
+        let (result, mut reports) = (read_all(&self.shared.files), self.shared.reports.lock());
         match result {
             Ok(keys) => {
-                self.0.keys.set(keys);
+                self.shared.keys.set(keys);
                 reports.validities.fill(Validity::Valid);
                 reports.failure = None;
                 info!("certificates reloaded");
@@ -193,9 +211,9 @@ impl Certificates {
 
     /// Logs a warning for each certificate that is expiring or invalid, once per change of its validity.
     fn log_warnings(&self, now: WallTime) {
-        let keys = self.0.keys.get();
-        let mut reports = self.0.reports.lock();
-        for ((files, key), reported) in self.0.files.iter().zip(keys.iter()).zip(&mut reports.validities) {
+        let keys = self.shared.keys.get();
+        let mut reports = self.shared.reports.lock();
+        for ((files, key), reported) in self.shared.files.iter().zip(keys.iter()).zip(&mut reports.validities) {
             let validity = validity::at_time(key, now);
             if let Some(warning) = validity.warning(files).filter(|_| validity != *reported) {
                 warn!("{warning}");
@@ -206,14 +224,12 @@ impl Certificates {
 
     /// Performs the TLS handshake. Returns `None` if it fails, which affects only this client.
     pub async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        self.handshake(stream, self.0.config.clone()).await
+        self.handshake(stream, self.config.clone()).await
     }
 
     /// Like [`accept`](Self::accept), for a server that supports only HTTP/1.1.
     pub async fn accept_http1(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        let mut config = ServerConfig::clone(&self.0.config);
-        config.alpn_protocols.retain(|protocol| protocol != PROTOCOLS[0]);
-        self.handshake(stream, Arc::new(config)).await
+        self.handshake(stream, self.config_with(&[HTTP1])).await
     }
 
     async fn handshake(&self, stream: TcpStream, config: Arc<ServerConfig>) -> Option<TlsStream<TcpStream>> {
@@ -281,7 +297,7 @@ fn is_valid_for_name(key: &CertifiedKey, name: &str) -> bool {
 
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Certificates").field(&self.0.files).finish()
+        f.debug_tuple("Certificates").field(&self.shared.files).finish()
     }
 }
 

@@ -34,7 +34,7 @@ fn load_error(files: &CertificateFiles) -> String {
 
 /// The certificate that a client receives for this server name.
 fn selected_certificate(certificates: &Certificates, name: &str) -> Vec<u8> {
-    certificates.0.keys.choose(Some(name), &SCHEMES).unwrap().cert[0].to_vec()
+    certificates.shared.keys.choose(Some(name), &SCHEMES).unwrap().cert[0].to_vec()
 }
 
 #[test]
@@ -54,20 +54,23 @@ fn certificate_is_selected_by_server_name() {
     assert_eq!(selected_certificate(&certificates, "bucket.s3.example.org"), first);
     assert_eq!(selected_certificate(&certificates, "Example.net"), second);
     assert_eq!(selected_certificate(&certificates, "elsewhere.example"), first);
-    assert!(certificates.0.keys.choose(None, &SCHEMES).is_some());
-    assert!(certificates.0.keys.choose(None, &[]).is_none());
+    assert!(certificates.shared.keys.choose(None, &SCHEMES).is_some());
+    assert!(certificates.shared.keys.choose(None, &[]).is_none());
 }
 
 #[test]
-fn handshake_of_a_typical_client_takes_one_round_trip() {
-    use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, ServerConnection};
+fn handshake_of_a_current_client_takes_one_round_trip() {
+    use rustls::{ClientConfig, ClientConnection, HandshakeKind, NamedGroup, RootCertStore, ServerConnection};
 
     let directory = tempfile::tempdir().unwrap();
     let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
-    #[expect(deprecated, reason = "ring has no post-quantum algorithms")]
-    let mut provider = ring::default_provider();
-    // Like OpenSSL, the client offers P-384, but sends a key share only for X25519.
-    provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP384R1];
+    let mut provider = aws_lc_rs::default_provider();
+    // Like Go and OpenSSL 3.5, the client sends key shares for the first two groups, and only offers the third.
+    provider.kx_groups = vec![
+        aws_lc_rs::kx_group::X25519MLKEM768,
+        aws_lc_rs::kx_group::X25519,
+        aws_lc_rs::kx_group::SECP384R1,
+    ];
     let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
     let config = builder
         .unwrap()
@@ -77,10 +80,12 @@ fn handshake_of_a_typical_client_takes_one_round_trip() {
     let mut hello = Vec::new();
     client.write_tls(&mut hello).unwrap();
 
-    let mut server = ServerConnection::new(certificates.0.config.clone()).unwrap();
+    let mut server = ServerConnection::new(certificates.config.clone()).unwrap();
     server.read_tls(&mut &hello[..]).unwrap();
     server.process_new_packets().unwrap();
     assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
+    let group = server.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), NamedGroup::X25519MLKEM768);
 }
 
 #[test]

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use base64_simd::URL_SAFE_NO_PAD;
 use blake2::digest::consts::{U16, U32};
 use blake2::digest::{KeyInit, Mac};
 use blake2::{Blake2b, Blake2bMac, Digest};
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::object::hex;
