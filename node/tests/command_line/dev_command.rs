@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -119,11 +120,16 @@ fn command_sees_only_the_fresh_store() {
         ("TRELLIS_ACCESS_KEY_ID", "chosen"),
         ("TRELLIS_SECRET_ACCESS_KEY", "a secret with 'quotes' #1"),
         ("OTHER", "kept"),
+        ("NO_PROXY", "intranet"),
     ]);
     let (code, output, errors) = run(&mut command);
     assert_eq!(code, Some(0), "{errors}");
     let mut variables: BTreeMap<&str, &str> = output.lines().filter_map(|line| line.split_once('=')).collect();
     assert_eq!(variables["OTHER"], "kept");
+    assert_eq!(
+        [variables["no_proxy"], variables["NO_PROXY"]],
+        ["intranet,127.0.0.1"; 2]
+    );
     assert!(Path::new(variables["TRELLIS_DATA"]).starts_with(fixture.path().join("tmp")));
     assert!(!variables.contains_key("TRELLIS_CONFIG") && !variables.contains_key("TRELLIS_DATA_DIR"));
     let endpoint = variables.remove("AWS_ENDPOINT_URL").unwrap();
@@ -132,6 +138,7 @@ fn command_sees_only_the_fresh_store() {
     let expected = [
         ("AWS_ACCESS_KEY_ID", "chosen"),
         ("AWS_CONFIG_FILE", "/dev/null"),
+        ("AWS_DEFAULT_REGION", "us-east-1"),
         ("AWS_EC2_METADATA_DISABLED", "true"),
         ("AWS_REGION", "us-east-1"),
         ("AWS_SECRET_ACCESS_KEY", "a secret with 'quotes' #1"),
@@ -181,6 +188,21 @@ fn signals_reach_the_command_while_the_store_still_serves() {
         let mut process = Process::spawn(&mut command, &fixture.path().join("log"));
         process.wait_for_log("started");
         assert_eq!(process.stop_by(signal).code(), Some(9), "{signal:?}");
+        fixture.assert_cleaned_up();
+    }
+}
+
+#[test]
+fn trellis_dies_of_sigint_only_if_the_command_has() {
+    let fixture = Fixture::new();
+    for (script, signal, code) in [
+        ("kill -INT $$", Some(Signal::INT.as_raw()), None),
+        ("exit 130", None, Some(130)),
+    ] {
+        let mut command = fixture.command("env");
+        command.args(["--default-signal", BINARY, "dev", "--", "sh", "-c", script]);
+        let status = command.status().unwrap();
+        assert_eq!((status.signal(), status.code()), (signal, code));
         fixture.assert_cleaned_up();
     }
 }

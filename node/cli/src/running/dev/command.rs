@@ -8,12 +8,14 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 
+use hyper::Uri;
 use procfs_core::FromRead;
 use procfs_core::process::Status;
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use signal_hook::low_level::emulate_default_handler;
 use trellis_config::credentials;
 use trellis_config::variables::DATA_DIR;
 
@@ -46,7 +48,7 @@ impl Supervisor {
         Ok(Supervisor { signals })
     }
 
-    /// Runs a program against the store in `data_dir`, and returns the exit code for this process. The program is not
+    /// Runs a program against the store in `data_dir`, and returns how it has ended. The program is not
     /// started if a signal has arrived since [`Self::listen`].
     pub(super) fn run(
         &mut self,
@@ -54,17 +56,25 @@ impl Supervisor {
         arguments: &[OsString],
         data_dir: &Path,
         credentials_file: &Path,
-    ) -> Result<u8, Failure> {
+    ) -> Result<ExitStatus, Failure> {
         let mut command = Command::new(program);
         command.args(arguments);
         hide_other_stores(&mut command);
         command.env(DATA_VARIABLE, data_dir);
-        command.envs(credentials::read_variables(credentials_file)?);
+        for (name, value) in credentials::read_variables(credentials_file)? {
+            match name {
+                // boto3 and version 1 of the AWS CLI read only this variable.
+                "AWS_REGION" => _ = command.env("AWS_DEFAULT_REGION", &value),
+                "AWS_ENDPOINT_URL" => bypass_proxies(&mut command, &value.parse()?),
+                _ => {}
+            }
+            command.env(name, value);
+        }
         if let Some(signal) = self.signals.pending().find(|signal| signal.si_signo != SIGCHLD) {
-            return Ok(signal_exit_code(signal.si_signo));
+            return Ok(ExitStatus::from_raw(signal.si_signo));
         }
         let error = match command.spawn() {
-            Ok(child) => return Ok(exit_code(self.wait(child)?)),
+            Ok(child) => return Ok(self.wait(child)?),
             Err(error) => error,
         };
         let program = quoted(Path::new(program));
@@ -72,10 +82,13 @@ impl Supervisor {
             "error: cannot run {program}: {error}; the first word after `--` must be an executable file or a program \
              in PATH"
         ));
-        Ok(match error.kind() == ErrorKind::NotFound {
-            true => EXIT_NOT_FOUND,
-            false => EXIT_NOT_EXECUTABLE,
-        })
+        let code = if error.kind() == ErrorKind::NotFound {
+            EXIT_NOT_FOUND
+        } else {
+            EXIT_NOT_EXECUTABLE
+        };
+        // A raw status has the exit code in its second byte.
+        Ok(ExitStatus::from_raw(c_int::from(code) << 8))
     }
 
     /// Forwards signals to the command until it exits.
@@ -114,13 +127,35 @@ fn hide_other_stores(command: &mut Command) {
         .env_remove(DATA_DIR);
 }
 
-fn exit_code(status: ExitStatus) -> u8 {
-    match status.signal() {
-        Some(signal) => signal_exit_code(signal),
-        None => status.code().and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX),
+/// Adds the endpoint's host to the exceptions of HTTP proxies, which many SDKs use even for loopback addresses.
+fn bypass_proxies(command: &mut Command, endpoint: &Uri) {
+    let host = endpoint.host().unwrap_or_default();
+    // Programs differ in which spelling they prefer, so a variable that is new must not hide the other one's hosts.
+    for names in [["no_proxy", "NO_PROXY"], ["NO_PROXY", "no_proxy"]] {
+        let inherited = names
+            .iter()
+            .filter_map(|name| std::env::var(name).ok())
+            .find(|hosts| !hosts.is_empty());
+        let hosts = match inherited {
+            None => host.to_owned(),
+            // The wildcard works only by itself.
+            Some(hosts) if hosts == "*" => hosts,
+            Some(hosts) => format!("{hosts},{host}"),
+        };
+        command.env(names[0], hosts);
     }
 }
 
-fn signal_exit_code(signal: c_int) -> u8 {
-    (EXIT_SIGNAL_BASE + signal).try_into().unwrap_or(u8::MAX)
+/// Returns the exit code that reports the command's status. If the command has died of SIGINT, this process does so
+/// too, because a shell would otherwise assume that Ctrl-C was handled, and continue its script.
+pub(super) fn exit_like(status: ExitStatus) -> io::Result<u8> {
+    if status.signal() == Some(SIGINT) {
+        trellis_env::logging::flush_all();
+        emulate_default_handler(SIGINT)?;
+    }
+    let code = status
+        .signal()
+        .map(|signal| EXIT_SIGNAL_BASE + signal)
+        .or(status.code());
+    Ok(code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX))
 }

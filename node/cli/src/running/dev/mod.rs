@@ -8,6 +8,7 @@ use std::fs::Permissions;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 
 use clap::Args;
 use tempfile::TempDir;
@@ -127,7 +128,7 @@ impl Dev {
         self.log.start("error", LogFormat::Human)?;
         // The handlers come first, so that no signal leaves the directory behind.
         let mut supervisor = Supervisor::listen()?;
-        let mut run_in = |data_dir: PathBuf| -> Result<u8, Failure> {
+        let mut run_in = |data_dir: PathBuf| -> Result<ExitStatus, Failure> {
             let (options, settings) = self.configure(data_dir, 0)?;
             let runtime = runtime()?;
             let cluster =
@@ -140,18 +141,18 @@ impl Dev {
             runtime.block_on(cluster.stop());
             result
         };
-        let code = match &self.data {
+        let status = match &self.data {
             Some(data_dir) => run_in(data_dir.clone())?,
             None => {
                 let directory = temporary_directory()?;
-                let code = run_in(directory.path().to_owned())?;
+                let status = run_in(directory.path().to_owned())?;
                 if let Err(error) = directory.close() {
                     note(format!("warning: cannot delete the temporary directory: {error}"));
                 }
-                code
+                status
             }
         };
-        Err(Exit(code).into())
+        Err(Exit(command::exit_like(status)?).into())
     }
 
     fn configure(&self, data_dir: PathBuf, default_s3_port: u16) -> Result<(DevOptions, Settings), Failure> {
