@@ -17,6 +17,7 @@ mod configuration;
 mod container;
 mod dev_command;
 mod discovery;
+mod doubtful_files;
 mod environment;
 mod forget_node;
 mod formats;

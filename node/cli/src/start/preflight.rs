@@ -52,6 +52,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
     let variable_warnings = doubtful_variables::check(&Variables::from_environment(), &config.data_dir)?;
     let cluster_secret = config.cluster_secret(path)?;
     let first_key = FirstStart::of(config, path)?.key;
+    let file_warnings = doubtful_variables::check_files(config, path, first_key.as_ref())?;
     let initial_layout = &config.initial_layout;
     let layout = initial_layout.layout().map_err(|error| error.into_error(path))?;
     let data_dir = &config.data_dir;
@@ -71,6 +72,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
     let layout_state = layout_state.map_err(StartError::from)?;
     let mut warnings = warnings(config, name, layout_state);
     warnings.extend(variable_warnings);
+    warnings.extend(file_warnings);
     // The number of partitions can be corrected only before the first start. Later, `trellis status` reports it for the
     // current layout.
     warnings.extend(partitions::warning(&layout).filter(|_| layout_state != FirstLayoutState::Same));
