@@ -78,6 +78,9 @@ pub enum StoreError {
     /// A retention or a legal hold forbids the delete or the change.
     #[error("the version is protected by Object Lock")]
     ObjectLocked,
+    /// The upload began with a public ACL, which the bucket has blocked since.
+    #[error("the upload has a public ACL, which the bucket blocks")]
+    PublicAclBlocked,
     /// The versioning state or the Object Lock configuration of the bucket forbids the request.
     #[error("{0}")]
     InvalidBucketState(String),

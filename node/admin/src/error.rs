@@ -93,6 +93,7 @@ fn next_step(error: &StoreError) -> &'static str {
         | StoreError::NoSuchVersion
         | StoreError::DeleteMarker { .. }
         | StoreError::ObjectLocked
+        | StoreError::PublicAclBlocked
         | StoreError::InvalidBucketState(_)
         | StoreError::InvalidVersionId
         | StoreError::Body(_) => "",
@@ -113,6 +114,7 @@ fn status_of(error: &StoreError) -> StatusCode {
         | StoreError::PreconditionFailed
         | StoreError::QuotaExceeded(_)
         | StoreError::ObjectLocked
+        | StoreError::PublicAclBlocked
         | StoreError::InvalidBucketState(_)
         | StoreError::ConditionalConflict => StatusCode::CONFLICT,
         StoreError::OutcomeUnknown | StoreError::SlowDown | StoreError::Unavailable(_) | StoreError::StorageFull => {

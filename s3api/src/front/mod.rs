@@ -280,7 +280,14 @@ impl ServerState {
             true => parts.headers.clone(),
             false => std::mem::take(&mut parts.headers),
         };
-        let headers = request::with_query_headers(headers, &query)?;
+        let mut headers = request::with_query_headers(headers, &query)?;
+        // The response to a POST can have the object's URL, and HTTP/2 has the host only in the request's target.
+        if parts.method == Method::POST
+            && let Some(authority) = parts.uri.authority()
+            && let Ok(host) = HeaderValue::from_str(authority.as_str())
+        {
+            headers.entry(HOST).or_insert(host);
+        }
         let operation = Operation::from_request(&parts.method, &target, &query, &headers)?;
         raw_body.details.record_operation(operation.name);
         raw_body.open_account(parent.as_ref().unwrap_or(&identity.caller), operation.name);

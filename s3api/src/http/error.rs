@@ -132,7 +132,7 @@ codes! {
     NotModified, NOT_MODIFIED, "Not Modified";
     ObjectLockConfigurationNotFoundError, NOT_FOUND, "Object Lock configuration does not exist for this bucket.";
     OwnershipControlsNotFoundError, NOT_FOUND, "The bucket ownership controls were not found";
-    PreconditionFailed, PRECONDITION_FAILED, "At least one of the preconditions that you specified did not hold.";
+    PreconditionFailed, PRECONDITION_FAILED, "At least one of the pre-conditions you specified did not hold";
     ReplicationConfigurationNotFoundError, NOT_FOUND, "The replication configuration was not found.";
     QuotaExceeded, FORBIDDEN, "The bucket quota has been exceeded.";
     RequestTimeTooSkewed, FORBIDDEN, "The difference between the request time and the server's time is too large.";
@@ -193,6 +193,12 @@ impl S3Error {
         error.field("ArgumentName", name).field("ArgumentValue", value)
     }
 
+    /// Creates a `PreconditionFailed` error that names the condition, by which clients tell an existing object from a
+    /// changed one.
+    pub(crate) fn failed_condition(condition: impl Into<String>) -> S3Error {
+        S3Error::new(Code::PreconditionFailed).field("Condition", condition)
+    }
+
     /// Adds an element to the error document.
     #[must_use]
     pub(crate) fn field(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
@@ -241,6 +247,11 @@ impl From<StoreError> for S3Error {
             StoreError::ObjectLocked => S3Error::with(
                 Code::AccessDenied,
                 "Access Denied because object protected by object lock.",
+            ),
+            StoreError::PublicAclBlocked => S3Error::with(
+                Code::AccessDenied,
+                "The upload began with a public ACL, which the BlockPublicAcls setting of the bucket now rejects. \
+                 Upload the object again without that ACL.",
             ),
             StoreError::InvalidBucketState(text) => S3Error::with(Code::InvalidBucketState, text),
             StoreError::InvalidVersionId => {

@@ -40,7 +40,7 @@ pub(crate) struct Form {
 pub(crate) fn boundary(headers: &HeaderMap) -> Result<String, S3Error> {
     let not_a_form = || {
         let condition = "Bucket POST must be of the enclosure-type multipart/form-data";
-        S3Error::new(Code::PreconditionFailed).field("Condition", condition)
+        S3Error::failed_condition(condition)
     };
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type.ok_or_else(not_a_form)?;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use hyper::header::{HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 
 use super::clock;
 use super::error::{Code, S3Error};
@@ -35,6 +35,16 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3E
         if_match: etags(headers, "if-match")?,
         if_none_match: etags(headers, "if-none-match")?,
     })
+}
+
+/// The name of the header to report if the write's condition fails. A store reports that only for an existing object,
+/// which `If-None-Match: *` always rejects.
+pub(crate) fn write_condition_name(headers: &HeaderMap) -> Option<&'static str> {
+    match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
+        (None, None) => None,
+        (Some(_), excluded) if excluded.is_none_or(|etags| etags != "*") => Some("If-Match"),
+        (Some(_), _) | (None, Some(_)) => Some("If-None-Match"),
+    }
 }
 
 /// Parses the preconditions of a read. `prefix` is `x-amz-copy-source-` for the source of a copy, and otherwise empty.

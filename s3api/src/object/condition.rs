@@ -105,6 +105,16 @@ impl WriteCondition {
 }
 
 impl ReadCondition {
+    /// The name of the header that has caused this verdict, unless that is [`ReadVerdict::Send`].
+    pub(crate) fn deciding_header(&self, verdict: ReadVerdict) -> &'static str {
+        match verdict {
+            ReadVerdict::Failed if self.if_match.is_some() => "If-Match",
+            ReadVerdict::Failed => "If-Unmodified-Since",
+            ReadVerdict::NotModified | ReadVerdict::Send if self.if_none_match.is_some() => "If-None-Match",
+            ReadVerdict::NotModified | ReadVerdict::Send => "If-Modified-Since",
+        }
+    }
+
     /// Evaluates the condition at the time `now`, in the order of RFC 9110, section 13.2.2.
     ///
     /// Like S3, it ignores an `If-Modified-Since` in the future. The exception is the object's own modification time,

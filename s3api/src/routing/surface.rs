@@ -127,7 +127,10 @@ const NOTES: &[(&str, &str)] = &[
         "Single, open-ended and suffix ranges; `If-Range`; `partNumber`. Conditions are evaluated in the order of RFC 9110.",
     ),
     ("HeadObject", "Same as GetObject."),
-    ("PutObject", "`If-Match` and `If-None-Match`, with `*` or ETags."),
+    (
+        "PutObject",
+        "`If-Match` and `If-None-Match`, with `*` or ETags. A `Content-Range` must cover the whole file.",
+    ),
     (
         "CopyObject",
         "Conditions on the source and the destination. The source can be up to 5 GiB.",

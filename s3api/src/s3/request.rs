@@ -70,7 +70,7 @@ impl S3Request {
         let (operation, details) = (self.context.operation, &self.body.raw_body.details);
         let request = Some(OriginRequest {
             operation: operation.name,
-            is_signed: self.caller != Caller::Anonymous && !operation.is_form(),
+            is_signed: self.caller != Caller::Anonymous,
             address: details.peer.address,
             id: Arc::clone(&details.request_id),
         });

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use super::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use super::items::ItemStore;
 use super::multipart::PartInfo;
-use super::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
+use super::scan::{BucketPage, BucketScan, DeleteMarkers, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
 use super::search::{Search, SearchPage};
 use super::sessions::{SessionError, SessionSigner};
 use super::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
@@ -290,7 +290,8 @@ pub trait ObjectStore: ItemStore + KeyRing + 'static {
 
     /// The keys that a [`scan`](Self::scan) would probably return, if the store can tell much faster than it can scan.
     /// They only select the scans that a listing runs concurrently, so they may be wrong.
-    async fn guess_scan(&self, bucket: &BucketInfo, scan: Scan) -> Option<Page<String, String>>;
+    async fn guess_scan(&self, bucket: &BucketInfo, scan: Scan, markers: DeleteMarkers)
+    -> Option<Page<String, String>>;
 
     /// One page of the current objects that match a filter. A search sees every write that a listing would see.
     async fn search(&self, bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError>;

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::ObjectStore;
-use super::scan::{ListedObject, Page, Scan, UploadBound, UploadInfo, UploadScan};
+use super::scan::{DeleteMarkers, ListedObject, Page, Scan, UploadBound, UploadInfo, UploadScan};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::http::connection::now;
@@ -111,12 +111,28 @@ pub(crate) async fn list_objects_until(
     query: Query,
     is_late: impl Fn() -> bool,
 ) -> Result<Listing<ListedObject>, StoreError> {
-    let scan = |UploadScan { prefix, from, limit }| async move {
+    let scan = |UploadScan { prefix, from, limit }, until| async move {
         let from = from.into_key();
-        Ok(store.scan(bucket, Scan { prefix, from, limit }).await?.into())
+        Ok(store
+            .scan(
+                bucket,
+                Scan {
+                    prefix,
+                    from,
+                    limit,
+                    until,
+                },
+            )
+            .await?
+            .into())
     };
     let mut builder = ListingBuilder::new(query);
-    builder.fill(Some(Guesses { store, bucket }), scan, is_late).await?;
+    let guesses = Guesses {
+        store,
+        bucket,
+        markers: DeleteMarkers::Omit,
+    };
+    builder.fill(Some(guesses), scan, is_late).await?;
     Ok(builder.finish())
 }
 
@@ -136,7 +152,7 @@ pub(crate) async fn list_uploads_until(
     query: Query,
     is_late: impl Fn() -> bool,
 ) -> Result<Listing<UploadInfo>, StoreError> {
-    let scan = |scan| async move {
+    let scan = |scan, _| async move {
         let Page { entries, resume } = store.scan_uploads(bucket, scan).await?;
         let resume = resume.map(|(key, id)| UploadBound::After(key, id));
         Ok(Page { entries, resume })
@@ -162,11 +178,12 @@ impl<T: Listed> ListingBuilder<T> {
         }
     }
 
-    /// Completes the page with the results of `scan`. With `guesses`, it skips several folders in one round trip.
+    /// Completes the page with the results of `scan`, whose second argument is [`Scan::until`]. With `guesses`, it
+    /// skips several folders in one round trip.
     pub(super) async fn fill<F: Future<Output = ScanResult<T>>>(
         &mut self,
         mut guesses: Option<Guesses<'_>>,
-        scan: impl Fn(UploadScan) -> F,
+        scan: impl Fn(UploadScan, Option<String>) -> F,
         is_late: impl Fn() -> bool,
     ) -> Result<(), StoreError> {
         let mut is_first = true;
@@ -176,7 +193,7 @@ impl<T: Listed> ListingBuilder<T> {
                 None => Vec::new(),
             };
             if planned.is_empty() {
-                self.add_page(scan(next).await?);
+                self.add_page(scan(next, None).await?);
             } else if !Box::pin(self.scan_ahead(planned, &scan)).await? {
                 // The pages are short, so guesses that have not helped would slow down the rest of the listing.
                 guesses = None;

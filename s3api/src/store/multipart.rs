@@ -8,6 +8,7 @@ use md5::Digest as _;
 use serde::{Deserialize, Serialize};
 
 use super::scan::UploadInfo;
+use crate::access::acl::{ACL, Acl};
 use crate::body::Body;
 use crate::checksum::{Algorithm, Checksum, ChecksumKind, Digests, ObjectChecksum};
 use crate::encryption::{BodyKey, CustomerKey, Encryption, KeyRing, Method, Scheme, Seal, Stream, UnsealError};
@@ -63,6 +64,9 @@ pub struct Completion {
     /// the object's content.
     #[serde(skip)]
     pub customer_md5: Option<String>,
+    /// Whether the bucket has `BlockPublicAcls` now. It is not serialised either.
+    #[serde(skip)]
+    pub rejects_public_acl: bool,
 }
 
 /// The attributes of the object that a completion creates.
@@ -304,12 +308,16 @@ pub async fn open_upload(
     }
 }
 
-/// Rejects a completion whose customer key differs from that of the upload. If an SSE-C upload was created with a
-/// checksum algorithm, the completion must include the key.
+/// Rejects a completion whose ACL the bucket has blocked since the upload began, or whose customer key differs from that
+/// of the upload. If an SSE-C upload was created with a checksum algorithm, the completion must include the key.
 ///
 /// [`Scheme::Gcm`] does not store the MD5 of a customer key, so the store must also verify the key itself with
 /// [`open_upload`].
 pub fn check_completion(upload: &Metadata, has_checksum: bool, completion: &Completion) -> Result<(), StoreError> {
+    let acl = upload.internal.get(ACL).and_then(|text| Acl::parse(text));
+    if completion.rejects_public_acl && acl.is_some_and(|acl| acl.is_public()) {
+        return Err(StoreError::PublicAclBlocked);
+    }
     let seal = Seal::from_metadata(upload).map_err(encryption_error)?;
     let has_md5 = seal.as_ref().is_some_and(|seal| seal.scheme() == Scheme::Ctr);
     let error = match (seal.map(|seal| seal.method), &completion.customer_md5) {

@@ -22,7 +22,7 @@ pub struct Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OriginRequest {
     pub(crate) operation: &'static str,
-    /// Whether the headers or the query have a signature. A form is signed in its body instead.
+    /// Whether the request has a signature, in its headers, its query or its form.
     pub(crate) is_signed: bool,
     pub(crate) address: Option<IpAddr>,
     pub(crate) id: Arc<str>,

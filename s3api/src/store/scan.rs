@@ -58,6 +58,18 @@ pub struct Scan {
     pub from: Bound<String>,
     /// The maximum number of entries.
     pub limit: usize,
+    /// The key at which a concurrent scan starts. A store that reaches it without having found an entry should return
+    /// an empty page, from which the scan can be resumed.
+    pub until: Option<String>,
+}
+
+/// Whether a [guess](super::ObjectStore::guess_scan) includes the keys whose current version is a delete marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeleteMarkers {
+    /// As in a listing of versions.
+    Include,
+    /// As in a listing of objects.
+    Omit,
 }
 
 /// Which uploads of a bucket to list, ordered by key and then by upload ID.
@@ -145,6 +157,7 @@ impl Scan {
             prefix: prefix.to_owned(),
             from: Bound::Unbounded,
             limit,
+            until: None,
         }
     }
 

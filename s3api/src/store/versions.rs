@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use super::ObjectStore;
 use super::listing::{Entry, Guesses, Listed, Listing, ListingBuilder, Query};
-use super::scan::{ListedObject, Page, UploadBound, UploadId, UploadScan};
+use super::scan::{DeleteMarkers, ListedObject, Page, UploadBound, UploadId, UploadScan};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -85,6 +85,8 @@ pub struct VersionScan {
     pub limit: usize,
     /// Whether to determine the [change token](ListedVersion::token) of each version.
     pub with_tokens: bool,
+    /// As [`Scan::until`](super::scan::Scan::until).
+    pub until: Option<String>,
 }
 
 impl VersionScan {
@@ -95,6 +97,7 @@ impl VersionScan {
             from,
             limit,
             with_tokens: false,
+            until: None,
         }
     }
 }
@@ -142,7 +145,7 @@ pub(crate) async fn list_version_page_until(
     with_tokens: bool,
     is_late: impl Fn() -> bool,
 ) -> Result<(Listing<ListedVersion>, Option<VersionBound>), StoreError> {
-    let scan = |UploadScan { prefix, from, limit }| async move {
+    let scan = |UploadScan { prefix, from, limit }, until| async move {
         let from = match from {
             UploadBound::Key(bound) => VersionBound::Key(bound),
             UploadBound::After(key, UploadId(id)) => {
@@ -154,13 +157,19 @@ pub(crate) async fn list_version_page_until(
             from,
             limit,
             with_tokens,
+            until,
         };
         let Page { entries, resume } = store.scan_versions(bucket, scan).await?;
         let resume = resume.map(UploadBound::from);
         Ok(Page { entries, resume })
     };
     let mut builder = ListingBuilder::new(query);
-    builder.fill(Some(Guesses { store, bucket }), scan, is_late).await?;
+    let guesses = Guesses {
+        store,
+        bucket,
+        markers: DeleteMarkers::Include,
+    };
+    builder.fill(Some(guesses), scan, is_late).await?;
     let next = builder
         .boundary()
         .map(|(last, following)| position_between(store, last, following));

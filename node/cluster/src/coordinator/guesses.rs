@@ -41,14 +41,21 @@ impl Coordinator {
         accepted
     }
 
-    /// Guesses the keys of the live rows in one page of a range, and whether more rows follow.
-    pub async fn guess_keys<V: Listable>(&self, mut span: Span) -> Option<(Vec<RowKey>, bool)> {
+    /// Guesses the keys of the listed rows in one page of a range, and whether more rows follow.
+    pub async fn guess_keys<V: Listable>(
+        &self,
+        mut span: Span,
+        is_listed: impl Fn(&V) -> bool,
+    ) -> Option<(Vec<RowKey>, bool)> {
         let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
         let shard_end = place.row_end(&span.from, &span.to);
         let has_next_shard = shard_end.is_some();
         span.to = shard_end.unwrap_or(span.to);
         let page = V::page(self.call_nearby(&place, V::call(&span)).await?)?;
-        let live_rows = page.rows.into_iter().filter(|(_, row)| row.content.live().is_some());
+        let live_rows = page
+            .rows
+            .into_iter()
+            .filter(|(_, row)| row.content.live().is_some_and(&is_listed));
         let mut keys: Vec<RowKey> = live_rows.map(|(key, _)| key).collect();
         if let Some(bucket) = place.sharded_bucket() {
             keys.iter_mut().for_each(|key| relocate(key, bucket));

@@ -54,6 +54,7 @@ impl ClusterStore {
                 prefix: String::new(),
                 from: Bound::Included(String::from_utf8_lossy(start).into_owned()),
                 limit: 1,
+                until: None,
             };
             self.scan(bucket, scan).await?;
         }

@@ -295,34 +295,31 @@ impl WebsiteServer {
     }
 
     async fn execute(&self, fetch: &Fetch<'_>, step: Step) -> Result<S3Response, S3Error> {
-        match step {
-            Step::Redirect { location, status } => Ok(S3Response::empty(status).header(LOCATION, location)),
-            Step::Serve { key, status } if status == StatusCode::OK => {
-                let forwarded = FORWARDED_HEADERS
-                    .into_iter()
-                    .filter(|_| !fetch.is_probe)
-                    .filter_map(|name| {
-                        let value = fetch.parts.headers.get(&name)?.clone();
-                        Some((name, value))
-                    });
-                let response = self.read(fetch, key, forwarded.collect()).await?;
-                let location = response.headers.get(REDIRECT_HEADER);
-                Ok(match location.filter(|_| fetch.redirects == Redirects::Allowed) {
-                    None => response,
-                    Some(location) => {
-                        let location = HeaderMap::from_iter([(LOCATION, location.clone())]);
-                        S3Response {
-                            headers: location,
-                            ..S3Response::empty(StatusCode::MOVED_PERMANENTLY)
-                        }
-                    }
-                })
-            }
-            Step::Serve { key, status } => Ok(S3Response {
-                status,
-                ..self.read(fetch, key, HeaderMap::new()).await?
-            }),
+        let (key, status) = match step {
+            Step::Redirect { location, status } => return Ok(S3Response::empty(status).header(LOCATION, location)),
+            Step::Serve { key, status } => (key, status),
+        };
+        let is_error_document = status != StatusCode::OK;
+        let forwarded = FORWARDED_HEADERS
+            .into_iter()
+            .filter(|_| !fetch.is_probe && !is_error_document)
+            .filter_map(|name| {
+                let value = fetch.parts.headers.get(&name)?.clone();
+                Some((name, value))
+            });
+        let mut response = self.read(fetch, key, forwarded.collect()).await?;
+        if fetch.redirects == Redirects::Allowed
+            && let Some(location) = response.headers.remove(REDIRECT_HEADER)
+        {
+            return Ok(S3Response {
+                headers: HeaderMap::from_iter([(LOCATION, location)]),
+                ..S3Response::empty(StatusCode::MOVED_PERMANENTLY)
+            });
         }
+        if is_error_document {
+            response.status = status;
+        }
+        Ok(response)
     }
 
     /// Reads an object as an anonymous user.

@@ -226,7 +226,10 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
             reader,
             encryption,
         }),
-        ReadVerdict::NotModified | ReadVerdict::Failed => Err(Code::PreconditionFailed.into()),
+        verdict @ (ReadVerdict::NotModified | ReadVerdict::Failed) => {
+            let header = condition.deciding_header(verdict);
+            Err(S3Error::failed_condition(format!("x-amz-copy-source-{header}")))
+        }
     }
 }
 

@@ -125,12 +125,14 @@ impl Preconditions {
                 Ok(current) => current,
                 Err(error) => return self.handle_missing(error, address),
             };
-            let is_match = self.size.is_none_or(|size| size == current.size)
-                && self
-                    .modified
-                    .is_none_or(|seconds| seconds == current.modified.seconds());
-            if !is_match {
-                return Err(Code::PreconditionFailed.into());
+            if self.size.is_some_and(|size| size != current.size) {
+                return Err(S3Error::failed_condition(IF_SIZE));
+            }
+            if self
+                .modified
+                .is_some_and(|seconds| seconds != current.modified.seconds())
+            {
+                return Err(S3Error::failed_condition(IF_MODIFIED));
             }
             self.condition.holds(Some(&current.etag)).map_err(StoreError::from)?;
             // The store compares only ETags, so an object that was written since the lookup is kept unless it has the

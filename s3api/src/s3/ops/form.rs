@@ -14,6 +14,7 @@ use hyper::header::{CONTENT_LENGTH, ETAG, HOST, HeaderMap, HeaderName, HeaderVal
 use hyper::{StatusCode, Uri};
 use trellis_locks::Mutex;
 
+use super::response::object_url;
 use crate::auth::Payload;
 use crate::auth::form::{authenticate, missing};
 use crate::auth::source::UnreadBody;
@@ -103,8 +104,7 @@ pub(crate) async fn handle(
         declared_size: length.and_then(|length| length.checked_sub(form.overhead_bytes as u64)),
         size_error: Arc::clone(&size_error),
     };
-    let scheme = scheme(&request.headers, raw_body.details.peer.secure);
-    let location = location(scheme, &request.headers, server.config.domain.as_deref(), &bucket, &key);
+    let location = object_url(server, &request.headers, raw_body.details.peer.secure, &bucket, &key);
     request.headers = as_headers(&fields, &request.headers)?;
     request.query = Query::default();
     request.target = Target::Object(bucket.clone(), key.clone());
@@ -175,33 +175,6 @@ fn as_headers(fields: &Fields, request_headers: &HeaderMap) -> Result<HeaderMap,
         );
     }
     Ok(headers)
-}
-
-/// The scheme that the client used to reach this server or its reverse proxy.
-fn scheme(request_headers: &HeaderMap, is_secure: bool) -> &'static str {
-    let is_https = |scheme: &HeaderValue| scheme.as_bytes().eq_ignore_ascii_case(b"https");
-    match is_secure || request_headers.get("x-forwarded-proto").is_some_and(is_https) {
-        true => "https",
-        false => "http",
-    }
-}
-
-/// The URL of the object, with the host name that the client used.
-fn location(
-    scheme: &str,
-    request_headers: &HeaderMap,
-    domain: Option<&str>,
-    bucket: &BucketName,
-    key: &ObjectKey,
-) -> String {
-    let key = encode(key.as_str().as_bytes(), b"/");
-    let Some(host) = request_headers.get(HOST).and_then(|host| host.to_str().ok()) else {
-        return format!("/{bucket}/{key}");
-    };
-    match Target::parse("/", host, domain) {
-        Ok(Target::Bucket(_)) => format!("{scheme}://{host}/{key}"),
-        Ok(Target::Service | Target::Object(..)) | Err(_) => format!("{scheme}://{host}/{bucket}/{key}"),
-    }
 }
 
 /// Converts the PutObject response into the redirect or the status that the form requests.

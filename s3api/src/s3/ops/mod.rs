@@ -54,8 +54,14 @@ pub(crate) fn run(
     let should_log = request.caller != Caller::Anonymous || operation.is_form();
     let key_md5 = headers::find(&request.headers, CUSTOMER_KEY_MD5).cloned();
     let requester = request.body.raw_body.requester();
+    let is_read = matches!(operation.method, "GET" | "HEAD");
+    let condition = if is_read {
+        None
+    } else {
+        headers::write_condition_name(&request.headers)
+    };
     let handler: BoxFuture<'_, _> = match operation.check(&request.query, &request.headers) {
-        Ok(()) if matches!(operation.method, "GET" | "HEAD") => start(server, operation, request),
+        Ok(()) if is_read => start(server, operation, request),
         Ok(()) => {
             let details = request.body.raw_body.details.clone();
             Box::pin(consistency::run_write(start(server, operation, request), details))
@@ -73,7 +79,13 @@ pub(crate) fn run(
         {
             server.unsupported_log.log(&error.message, user_agent.as_ref());
         }
-        let mut response = result?;
+        let mut response = result.map_err(|error| match condition {
+            // A store does not report which condition has failed.
+            Some(name) if error.code == Code::PreconditionFailed && error.fields.is_empty() => {
+                error.field("Condition", name)
+            }
+            Some(_) | None => error,
+        })?;
         response.content = match response.content {
             Content::Stream(body, length) => {
                 await_first_chunk(transfer::download(body, length, &requester).await?, length).await?

@@ -23,7 +23,7 @@ use crate::http::{clock, headers};
 use crate::object::condition::{EtagSet, ReadVerdict};
 use crate::object::{Etag, ObjectInfo, ObjectKey, Timestamp};
 use crate::s3::authorizer::Authorizer;
-use crate::s3::caching;
+use crate::s3::caching::{self, Route};
 use crate::s3::consistency::ReadWithMode;
 use crate::s3::ops::compatibility;
 use crate::s3::request::S3Request;
@@ -168,10 +168,16 @@ fn response_headers(
     request: &S3Request,
     info: &ObjectInfo,
 ) -> Result<(S3Response, Option<Extent>), S3Error> {
+    // Conditions and ranges apply only to a response that would otherwise be successful (RFC 9110, section 13.2.1).
+    let is_redirect = request.context.route != Route::Api && info.metadata.website_redirect_location.is_some();
     let condition = headers::read_condition(&request.headers, "")?;
-    let verdict = condition.evaluate(now(server), info);
+    let verdict = if is_redirect {
+        ReadVerdict::Send
+    } else {
+        condition.evaluate(now(server), info)
+    };
     if verdict == ReadVerdict::Failed {
-        return Err(Code::PreconditionFailed.into());
+        return Err(S3Error::failed_condition(condition.deciding_header(verdict)));
     }
     let mut response = S3Response::empty(StatusCode::OK);
     response.headers.reserve(USUAL_HEADERS);
@@ -193,7 +199,11 @@ fn response_headers(
         return Ok((not_modified(&response), None));
     }
     let part = request.query.number("partNumber", u32::from(PART_NUMBER_MAX))?;
-    let extent = extent(request, part, info)?;
+    let extent = if is_redirect {
+        Extent::Whole
+    } else {
+        extent(request, part, info)?
+    };
     let mode = headers::text(&request.headers, "x-amz-checksum-mode")?;
     if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")) {
         response = with_checksum_of(response, info, part, &extent);

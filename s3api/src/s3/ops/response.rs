@@ -2,14 +2,38 @@
 //!
 //! `Metadata::internal` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
-use hyper::header::HeaderName;
+use hyper::header::{HOST, HeaderMap, HeaderName};
 
+use crate::bucket::BucketName;
 use crate::checksum::{Algorithm, Checksum, ChecksumKind};
 use crate::http::response::S3Response;
-use crate::http::uri::encode;
+use crate::http::uri::{Target, encode};
 use crate::http::xml::Writer;
-use crate::object::ObjectInfo;
 use crate::object::version::{VERSION_ID, VersionId};
+use crate::object::{ObjectInfo, ObjectKey};
+use crate::s3::context::FORWARDED_SCHEME;
+use crate::s3::server::ServerState;
+
+/// The URL of an object, with the scheme and the host that the client used to reach this server or its reverse proxy.
+pub(super) fn object_url(
+    server: &ServerState,
+    request_headers: &HeaderMap,
+    is_tls: bool,
+    bucket: &BucketName,
+    key: &ObjectKey,
+) -> String {
+    let forwarded = request_headers.get(FORWARDED_SCHEME);
+    let is_proxied_tls = forwarded.is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"));
+    let scheme = if is_tls || is_proxied_tls { "https" } else { "http" };
+    let key = encode(key.as_str().as_bytes(), b"/");
+    let Some(host) = request_headers.get(HOST).and_then(|host| host.to_str().ok()) else {
+        return format!("/{bucket}/{key}");
+    };
+    match Target::parse("/", host, server.config.domain.as_deref()) {
+        Ok(Target::Bucket(_)) => format!("{scheme}://{host}/{key}"),
+        Ok(Target::Service | Target::Object(..)) | Err(_) => format!("{scheme}://{host}/{bucket}/{key}"),
+    }
+}
 
 /// Adds the ID of the version that a request read or changed, if the bucket has ever had versioning.
 pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Response {

@@ -14,7 +14,7 @@ use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::http::budget::meter::unless_exceeded;
 use crate::store::ObjectStore;
-use crate::store::scan::{Page, Scan, UploadBound, UploadScan};
+use crate::store::scan::{DeleteMarkers, Page, Scan, UploadBound, UploadScan};
 
 /// A folder with at least this many keys is *large*: reading past it would cost more than another scan.
 const LARGE_FOLDER_KEYS: usize = 32;
@@ -31,6 +31,7 @@ const ENTRIES_MAX: usize = 16 * SCAN_ENTRIES;
 pub(in crate::store) struct Guesses<'a> {
     pub(in crate::store) store: &'a dyn ObjectStore,
     pub(in crate::store) bucket: &'a BucketInfo,
+    pub(in crate::store) markers: DeleteMarkers,
 }
 
 impl Guesses<'_> {
@@ -40,8 +41,9 @@ impl Guesses<'_> {
             prefix: scan.prefix.clone(),
             from: scan.from.clone().into_key(),
             limit: scan.limit.min(limit),
+            until: None,
         };
-        self.store.guess_scan(self.bucket, scan).await
+        self.store.guess_scan(self.bucket, scan, self.markers).await
     }
 }
 
@@ -76,9 +78,13 @@ impl<T: Listed> ListingBuilder<T> {
     pub(super) async fn scan_ahead<F: Future<Output = ScanResult<T>>>(
         &mut self,
         scans: Vec<UploadScan>,
-        run: impl Fn(UploadScan) -> F,
+        run: impl Fn(UploadScan, Option<String>) -> F,
     ) -> Result<bool, StoreError> {
-        let running = Vec::from_iter(scans.iter().map(|scan| unless_exceeded(run(scan.clone()))));
+        // If the guessed folders have been deleted, a scan without an end would pass the rows of all later ones.
+        let running = Vec::from_iter(scans.iter().enumerate().map(|(index, scan)| {
+            let until = scans.get(index + 1).and_then(|next| next.from.key());
+            unless_exceeded(run(scan.clone(), until.map(str::to_owned)))
+        }));
         let pages = try_join_all(running).await?;
         let mut used_pages = 0;
         for (scan, page) in scans.iter().zip(pages) {

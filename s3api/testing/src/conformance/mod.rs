@@ -194,6 +194,7 @@ impl Fixture<'_> {
                         prefix: prefix.to_owned(),
                         from,
                         limit,
+                        until: None,
                     },
                 )
                 .await?;

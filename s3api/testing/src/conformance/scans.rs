@@ -143,6 +143,7 @@ async fn ordered(fixture: Fixture<'_>) -> CaseResult {
             prefix: prefix.to_owned(),
             from,
             limit: 100,
+            until: None,
         };
         let step = format!("{scan:?}");
         let page = check_ok(&step, fixture.store.scan(&fixture.bucket, scan).await)?;
@@ -166,6 +167,7 @@ async fn writes_and_deletes(fixture: Fixture<'_>) -> CaseResult {
                 prefix: name,
                 from: Bound::Unbounded,
                 limit: 1,
+                until: None,
             };
             let page = check_ok("list", fixture.store.scan(&fixture.bucket, scan).await)?;
             let listed = page

@@ -23,7 +23,9 @@ use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_s3api::settings::{Settings, SettingsChange};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::multipart::{PartInfo, encrypt_part, open_upload, prepare_part};
-use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::scan::{
+    BucketPage, BucketScan, DeleteMarkers, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan,
+};
 use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
 use trellis_s3api::store::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
 use trellis_s3api::store::{
@@ -302,7 +304,7 @@ impl ObjectStore for MemoryStore {
         Ok(self.state().bucket(bucket)?.scan(&scan))
     }
 
-    async fn guess_scan(&self, _: &BucketInfo, _: Scan) -> Option<Page<String, String>> {
+    async fn guess_scan(&self, _: &BucketInfo, _: Scan, _: DeleteMarkers) -> Option<Page<String, String>> {
         None
     }
 
@@ -313,6 +315,7 @@ impl ObjectStore for MemoryStore {
             prefix: search.prefix,
             from: Bound::Included(search.from),
             limit: EXAMINED_MAX_OBJECTS,
+            until: None,
         });
         let mut page = SearchPage {
             objects: Vec::new(),

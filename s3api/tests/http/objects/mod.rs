@@ -5,6 +5,7 @@ mod attributes;
 mod content_addressed;
 mod copies;
 mod deletes;
+mod responses;
 
 use tokio::io::AsyncWriteExt;
 
@@ -163,7 +164,11 @@ async fn completions_obey_their_conditions() {
         "{}",
         completed.text()
     );
-    complete().send(&server).await.expect(200, "");
+    let url = format!("http://{}/bucket/key", server.address);
+    assert_eq!(completed.element("Location"), Some(url));
+    let proxied = complete().unsigned("x-forwarded-proto", "https").send(&server).await;
+    proxied.expect(200, "");
+    assert!(proxied.element("Location").unwrap().starts_with("https://"));
     assert_eq!(server.get("/bucket/key").await.text(), "part");
     let put_part = |number: &str| server.put_owned(format!("/bucket/key?partNumber={number}&uploadId=x"));
     for number in ["0", "10001", "-1", "x", ""] {

@@ -51,6 +51,30 @@ async fn new_bucket_rejects_public_acls_and_names_both_remedies() {
 }
 
 #[tokio::test]
+async fn upload_is_not_completed_with_a_public_acl_that_is_blocked_by_then() {
+    let server = Server::start().await;
+    let created = with_acl("POST", "/bucket/key?uploads", "public-read").body("");
+    let upload = created.send(&server).await.element("UploadId").unwrap();
+    let path = format!("/bucket/key?uploadId={upload}");
+    let part = server.put(&format!("{path}&partNumber=1"), "part").await;
+    let etag = part.header("etag").unwrap();
+    let parts = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+    let document = xml("CompleteMultipartUpload", &parts);
+    let block = xml(
+        "PublicAccessBlockConfiguration",
+        "<BlockPublicAcls>true</BlockPublicAcls>",
+    );
+    server.put("/bucket?publicAccessBlock", block).await.expect(200, "");
+    server.post(&path, document.clone()).await.expect(403, "AccessDenied");
+    server.get("/bucket/key").await.expect(404, "NoSuchKey");
+
+    // The parts are not lost.
+    server.delete("/bucket?publicAccessBlock").await.expect(204, "");
+    server.post(&path, document).await.expect(200, "");
+    anonymous(&server, "GET", "/bucket/key").await.expect(200, "");
+}
+
+#[tokio::test]
 async fn bucket_is_not_created_with_a_public_acl() {
     let server = Server::start().await;
     let create = |acl| with_acl("PUT", "/new", acl).body("");

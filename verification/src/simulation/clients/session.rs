@@ -299,6 +299,7 @@ impl Session {
             prefix: prefix.to_owned(),
             from: start,
             limit,
+            until: None,
         };
         let response = self
             .send(node, |store| async move {
@@ -403,7 +404,8 @@ impl Session {
         let counters = &self.world.counters;
         counters.allow(Allowance::FailedRequest);
         match error {
-            StoreError::InvalidPart { .. }
+            StoreError::PublicAclBlocked
+            | StoreError::InvalidPart { .. }
             | StoreError::InvalidPartOrder
             | StoreError::EntityTooSmall { .. }
             | StoreError::EntityTooLarge

@@ -25,6 +25,7 @@ impl Requester {
                 prefix: prefix.to_owned(),
                 from: Bound::Excluded(from.clone()),
                 limit,
+                until: None,
             };
             let Ok(page) = self
                 .send(node, first, |request| async move {

@@ -116,6 +116,7 @@ async fn delete_page(
         prefix: String::new(),
         from: cursor.map_or(Bound::Unbounded, Bound::Excluded),
         limit: PAGE_OBJECTS,
+        until: None,
     };
     let page = store.scan(bucket, scan).await?;
     let keys: Vec<ObjectKey> = page.entries.into_iter().map(|entry| entry.key).collect();

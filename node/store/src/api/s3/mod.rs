@@ -18,7 +18,9 @@ use trellis_s3api::reads::Observed;
 use trellis_s3api::settings::{Settings, SettingsChange, consistency::ContentAddressing};
 use trellis_s3api::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use trellis_s3api::store::multipart::PartInfo;
-use trellis_s3api::store::scan::{BucketPage, BucketScan, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan};
+use trellis_s3api::store::scan::{
+    BucketPage, BucketScan, DeleteMarkers, ObjectPage, Page, Scan, UploadId, UploadPage, UploadScan,
+};
 use trellis_s3api::store::search::{Search, SearchPage};
 use trellis_s3api::store::versions::{DeleteObject, Deletion, VersionPage, VersionScan};
 use trellis_s3api::store::{
@@ -363,8 +365,13 @@ impl ObjectStore for ClusterStore {
         self.objects.scan_objects(bucket, &scan).await
     }
 
-    async fn guess_scan(&self, bucket: &BucketInfo, scan: Scan) -> Option<Page<String, String>> {
-        self.objects.guess_scan(bucket, &scan).await
+    async fn guess_scan(
+        &self,
+        bucket: &BucketInfo,
+        scan: Scan,
+        markers: DeleteMarkers,
+    ) -> Option<Page<String, String>> {
+        self.objects.guess_scan(bucket, &scan, markers).await
     }
 
     async fn search(&self, bucket: &BucketInfo, search: Search) -> Result<SearchPage, StoreError> {

@@ -4,17 +4,23 @@ use std::ops::Bound;
 
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
-use trellis_s3api::store::scan::{Page, Scan};
+use trellis_s3api::store::scan::{DeleteMarkers, Page, Scan};
 use trellis_spec::row::{Row, RowKey, Summary};
 
 use super::scan::just_after;
 use crate::common::index::BucketIndex;
 use crate::data::object::Objects;
+use crate::data::versions::convert::is_delete_marker;
 
 impl Objects {
     /// The keys that a scan would return, according to a replica in this node's zone.
     #[boxed]
-    pub(crate) async fn guess_scan(&self, bucket: &BucketInfo, scan: &Scan) -> Option<Page<String, String>> {
+    pub(crate) async fn guess_scan(
+        &self,
+        bucket: &BucketInfo,
+        scan: &Scan,
+        markers: DeleteMarkers,
+    ) -> Option<Page<String, String>> {
         let index = BucketIndex::of(bucket);
         let is_versioned = self.buckets.versioning(bucket).await.ok()?.is_some();
         let row_key = |key: &str| match is_versioned {
@@ -27,9 +33,13 @@ impl Objects {
             Bound::Included(from) => row_key(from).max(span.from),
             Bound::Excluded(from) => just_after(row_key(from)).max(span.from),
         };
-        let (rows, has_more) = match is_versioned {
-            true => self.coordinator.guess_keys::<Row>(span).await?,
-            false => self.coordinator.guess_keys::<Summary>(span).await?,
+        let is_listed = |row: &Row| {
+            markers == DeleteMarkers::Include || !matches!(row, Row::Version(version) if is_delete_marker(version))
+        };
+        let (rows, has_more) = if is_versioned {
+            self.coordinator.guess_keys(span, is_listed).await?
+        } else {
+            self.coordinator.guess_keys(span, |_: &Summary| true).await?
         };
         let table = row_key("");
         let object_key = |row: &RowKey| String::from_utf8(row.strip_prefix(&table[..])?.to_vec()).ok();

@@ -64,8 +64,13 @@ impl Objects {
                 VersionBound::Key(bound) => bound.clone(),
                 VersionBound::After(key, id) => stored_id(id).map(|_| Bound::Excluded(key.clone()))?,
             };
-            let (prefix, limit) = (scan.prefix.clone(), scan.limit);
-            if let Some(page) = self.scan_unversioned(bucket, &Scan { prefix, from, limit }).await? {
+            let objects = Scan {
+                prefix: scan.prefix.clone(),
+                from,
+                limit: scan.limit,
+                until: scan.until.clone(),
+            };
+            if let Some(page) = self.scan_unversioned(bucket, &objects).await? {
                 return Ok(null_versions(page));
             }
         }
@@ -95,8 +100,17 @@ impl Objects {
             Bound::Included(from) => index.objects_from(from.as_bytes()).max(prefix.clone()),
             Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
         };
-        let live_page =
-            first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
+        let until = scan.until.as_ref().map(|key| index.objects_from(key.as_bytes()));
+        let live_page = first_live_rows::<Summary>(
+            &self.coordinator,
+            &self.buckets,
+            bucket,
+            from,
+            &prefix,
+            scan.limit,
+            until,
+        )
+        .await?;
         if live_page.gate.effect_on_read::<NodeRules>().needs_versioning {
             return Ok(None);
         }
@@ -129,8 +143,16 @@ impl Uploads {
         let index = BucketIndex::of(bucket);
         let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
         let start = uploads_start(index, &scan.from).max(prefix.clone());
-        let live_page =
-            first_live_rows::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
+        let live_page = first_live_rows::<Row>(
+            &self.coordinator,
+            &self.buckets,
+            bucket,
+            start,
+            &prefix,
+            scan.limit,
+            None,
+        )
+        .await?;
         let key = |row_key: &[u8]| {
             let (key, upload) = index.upload_key(row_key)?;
             Some((String::from_utf8(key).ok()?, format_upload_id(upload)))
@@ -158,7 +180,8 @@ impl Uploads {
     }
 }
 
-/// The first live rows at or after `from`. Reads or skips tombstones until it finds a live row or the range ends.
+/// The first live rows at or after `from`. Reads or skips tombstones until it finds a live row, the range ends, or
+/// it has passed `until`.
 async fn first_live_rows<V: Listable>(
     coordinator: &Coordinator,
     buckets: &Buckets,
@@ -166,6 +189,7 @@ async fn first_live_rows<V: Listable>(
     from: RowKey,
     prefix: &RowKey,
     limit: usize,
+    until: Option<RowKey>,
 ) -> Result<LivePage<V>, StoreError> {
     let limits = &coordinator.limits;
     let scan = scan_until_live(
@@ -175,6 +199,7 @@ async fn first_live_rows<V: Listable>(
         from,
         prefix,
         limit.clamp(1, limits.scan_max_rows),
+        until,
     );
     let deadline = Duration::from_millis(limits.scan_deadline_ms);
     let result = coordinator.env.timeout(deadline, scan).await;
@@ -188,6 +213,7 @@ async fn scan_until_live<V: Listable>(
     mut from: RowKey,
     prefix: &RowKey,
     limit: usize,
+    until: Option<RowKey>,
 ) -> Result<LivePage<V>, StoreError> {
     let max_rows = coordinator.limits.scan_max_rows;
     let min_rows = if V::UNCOUNTED_MAX_ROWS > 0 { 1 } else { SCAN_MIN_ROWS };
@@ -202,8 +228,11 @@ async fn scan_until_live<V: Listable>(
         let listing = listing.map_err(read_failed)?;
         buckets.check_gate(bucket, listing.gate).await?;
         gate = gate.combined(listing.gate);
+        // A page is resumed after its last row, so only a page with rows may end the scan early.
+        let last = listing.page.rows.keys().next_back();
+        let has_passed = last.zip(until.as_ref()).is_some_and(|(last, until)| last >= until);
         match listing.page.bound.clone() {
-            Some(bound) if listing.page.live().next().is_none() => from = bound,
+            Some(bound) if listing.page.live().next().is_none() && !has_passed => from = bound,
             Some(_) | None => return Ok(LivePage::first(listing.page, limit, gate)),
         }
         // The page can have fewer rows than were requested, because a slow disk shortens it.

@@ -47,6 +47,14 @@ impl Versions {
             if lengthen(&mut range) && page.bound.is_some() && objects.count() < limit {
                 continue;
             }
+            // A page is resumed after its last key, so only a page with keys may end the scan early.
+            if page
+                .keys
+                .last()
+                .is_some_and(|(last, _)| has_reached(last, scan.until.as_deref()))
+            {
+                break page;
+            }
             match &page.bound {
                 Some(bound) if page.keys.iter().all(|(_, summary)| summary.is_none()) => range.from = bound.clone(),
                 Some(_) | None => break page,
@@ -102,7 +110,8 @@ impl Versions {
             if lengthen(&mut range) && versions < limit && end_of(&page).is_some() {
                 continue;
             }
-            let Some(end) = end_of(&page).filter(|_| versions == 0) else {
+            let should_skip = |end: &Position| versions == 0 && !has_reached(&end.key, scan.until.as_deref());
+            let Some(end) = end_of(&page).filter(should_skip) else {
                 break page;
             };
             range.from = end.key;
@@ -184,6 +193,11 @@ fn lengthen(range: &mut KeyRange) -> bool {
     let was_short = range.limit < min_rows;
     range.limit = range.limit.max(min_rows);
     was_short
+}
+
+/// Whether a scan that is at `key` has reached its [`Scan::until`].
+fn has_reached(key: &[u8], until: Option<&str>) -> bool {
+    until.is_some_and(|until| key >= until.as_bytes())
 }
 
 fn position(key: &RowKey, below: Option<Stamp>) -> Position {

@@ -122,6 +122,7 @@ impl Cluster {
                 prefix: String::new(),
                 from: keys.last().cloned().map_or(Bound::Unbounded, Bound::Excluded),
                 limit: 1,
+                until: None,
             };
             match self.nodes[0].store.scan(&self.bucket, scan).await?.entries.first() {
                 Some(entry) => keys.push(entry.key.to_string()),

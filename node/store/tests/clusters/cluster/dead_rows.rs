@@ -111,7 +111,18 @@ impl Cluster {
         let (prefix, from, limit) = (String::new(), Bound::Unbounded, 1000);
         match table {
             Table::Objects | Table::Current => {
-                let page = store.scan(bucket, Scan { prefix, from, limit }).await.unwrap();
+                let page = store
+                    .scan(
+                        bucket,
+                        Scan {
+                            prefix,
+                            from,
+                            limit,
+                            until: None,
+                        },
+                    )
+                    .await
+                    .unwrap();
                 page.entries.iter().map(|entry| entry.key.to_string()).collect()
             }
             Table::Versions => {

@@ -250,6 +250,7 @@ fn a_slow_disk_shortens_the_pages_of_a_listing() {
                 prefix: String::new(),
                 from: start,
                 limit: 1000,
+                until: None,
             };
             let page = cluster.stores[0].scan(&cluster.bucket, scan).await.unwrap();
             assert!(page.entries.len() < names.len());

@@ -13,7 +13,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::annotations::AnnotationScan;
 use trellis_s3api::store::listing::{Entry, Query, list_objects};
-use trellis_s3api::store::scan::UploadBound;
+use trellis_s3api::store::scan::{DeleteMarkers, Scan, UploadBound};
 use trellis_s3api::store::{ObjectAddress, ObjectStore, PartTarget, PutObject};
 use trellis_spec::row::Row;
 use trellis_store::common::ids::parse_upload_id;
@@ -132,6 +132,57 @@ fn listing_has_exactly_the_current_folders() {
                 );
                 assert_eq!(listing.truncated, limit < expected.len(), "seed {seed}");
             }
+        });
+    }
+}
+
+#[test]
+fn guess_has_delete_markers_only_for_a_listing_of_versions() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        cluster.configure(Versioning::Enabled, None).await;
+        cluster.put("kept", b"x").await.unwrap();
+        cluster.delete("deleted/a").await.unwrap();
+        cluster.sleep(Duration::from_secs(1)).await;
+        for (markers, expected) in [
+            (DeleteMarkers::Omit, &["kept"][..]),
+            (DeleteMarkers::Include, &["deleted/a", "kept"]),
+        ] {
+            let guess = cluster.stores[0].guess_scan(&cluster.bucket, Scan::first_page("", 9), markers);
+            assert_eq!(guess.await.unwrap().entries, expected);
+        }
+    });
+}
+
+#[test]
+fn scan_of_deleted_keys_stops_where_the_next_scan_starts() {
+    for versioning in [None, Some(Versioning::Enabled)] {
+        Simulation::run(1, |simulation| async move {
+            let cluster = Cluster::start(simulation).await;
+            if let Some(versioning) = versioning {
+                cluster.configure(versioning, None).await;
+            }
+            let names = Vec::from_iter((0..300).map(|number| format!("{number:03}")));
+            for name in &names {
+                cluster.put(name, b"x").await.unwrap();
+            }
+            let delete_all_but_last = async {
+                for name in &names[..299] {
+                    cluster.delete(name).await.unwrap();
+                }
+            };
+            cluster.while_stale_node_is_cut_off(delete_all_but_last).await;
+            let mut scan = Scan {
+                until: Some("010".to_owned()),
+                ..Scan::first_page("", 20)
+            };
+            let page = cluster.stores[STALE].scan(&cluster.bucket, scan.clone()).await.unwrap();
+            assert_eq!(page.entries, [], "{versioning:?}");
+
+            scan.from = Bound::Excluded(page.resume.unwrap());
+            scan.until = None;
+            let rest = cluster.stores[STALE].scan(&cluster.bucket, scan).await.unwrap();
+            assert_eq!(rest.entries[0].key, key("299"));
         });
     }
 }

@@ -391,7 +391,15 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
 
         let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
         let (cost, objects) = client
-            .count_round_trips(store.scan(bucket, Scan { prefix, from, limit }))
+            .count_round_trips(store.scan(
+                bucket,
+                Scan {
+                    prefix,
+                    from,
+                    limit,
+                    until: None,
+                },
+            ))
             .await;
         assert_eq!((cost, objects.entries.len()), (1, 3));
         let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));

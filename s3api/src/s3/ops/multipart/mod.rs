@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName};
 
 use super::early::{Predictor, with_early_response};
-use super::response::{with_new_version, write_object_checksum};
+use super::response::{object_url, with_new_version, write_object_checksum};
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_expiration;
 use super::{acl, content_addressing, import, lock, metadata};
@@ -15,9 +15,9 @@ use crate::bucket::Action;
 use crate::checksum::{Algorithm, Checksum, ChecksumKind, without_parts};
 use crate::http::budget;
 use crate::http::error::{Code, S3Error};
+use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::http::xml::Writer;
-use crate::http::{headers, uri};
 use crate::s3::consistency::with_token;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
@@ -136,6 +136,10 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
     let size = declared_size(&request)?;
     let customer_key = encryption::customer_key(server, &request, "")?;
     let predictor = Predictor::new(server, &request, &bucket, &key);
+    let name = request.target.bucket().unwrap_or(&bucket.name);
+    let is_tls = request.body.raw_body.details.peer.secure;
+    let location = object_url(server, &request.headers, is_tls, name, &key);
+    let rejects_public_acl = request.context.settings().rules(&bucket).block.block_acls;
     // The checksum headers are about the object, not about the document.
     let mut document_headers = request.headers.clone();
     for algorithm in Algorithm::ALL {
@@ -155,6 +159,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         kind,
         size,
         customer_md5: customer_key.as_ref().map(|key| key.md5().to_owned()),
+        rejects_public_acl,
     };
     let complete_upload = CompleteUpload {
         upload: upload.clone(),
@@ -164,7 +169,6 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
     };
     let write = server.store.complete_upload(&origin, &bucket, &key, complete_upload);
     let Written { info, token, .. } = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
-    let location = format!("/{}/{}", bucket.name, uri::encode(key.as_str().as_bytes(), b"/"));
     let mut writer = Writer::new("CompleteMultipartUploadResult");
     writer
         .text("Bucket", bucket.name.as_str())

@@ -300,6 +300,7 @@ fn a_listing_takes_one_round_trip_for_each_shard_and_a_joint_write_takes_two() {
                         prefix,
                         from,
                         limit: 10,
+                        until: None,
                     },
                 )
                 .await;

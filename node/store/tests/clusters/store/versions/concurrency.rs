@@ -33,6 +33,7 @@ impl Cluster {
                     prefix,
                     from,
                     limit: 100,
+                    until: None,
                 },
             )
             .await;
