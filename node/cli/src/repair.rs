@@ -3,21 +3,20 @@
 mod free_retained;
 mod import_blocks;
 mod lost;
+mod wait;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use trellis_admin::{Client, ClientError, DiscardVersion};
+use trellis_admin::DiscardVersion;
+use trellis_cluster::Job;
 use trellis_cluster::folder::NodeDirectory;
-use trellis_cluster::{Job, WorkerReport, WorkerState};
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{bytes, format_duration, quoted};
-use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
-use super::worker::steps_of;
+use super::terminal::output::quoted;
 use super::{CliResult, audit};
 
 /// Check and repair this node's data now. These checks also run automatically on a schedule.
@@ -34,6 +33,8 @@ pub(super) enum Repair {
 }
 
 /// Compare this node's data with the other replicas, and copy any missing data (anti-entropy repair).
+///
+/// It checks that block files exist, but only `trellis repair scrub` reads them.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  trellis repair compare --wait --data /var/lib/trellis\n  trellis status --data /var/lib/trellis"
@@ -121,6 +122,8 @@ impl Discard {
 #[derive(Debug, Args)]
 struct RunOptions {
     /// Wait until the repair has finished, and show its progress. Interrupting the command does not stop the repair.
+    ///
+    /// The command fails if any data of this node stays unread, missing or corrupt.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -138,7 +141,7 @@ pub(super) struct ReplaceFolder {
     /// The block directory, as it appears in the configuration.
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// Proceed even if the directory exists and contains blocks. This node loses them.
+    /// Proceed even if the directory contains blocks or cannot be read. This node loses the blocks.
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
@@ -175,14 +178,6 @@ struct StartedOutput {
     begun: &'static str,
 }
 
-/// The repair was paused before it finished.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the repair is incomplete: {0}. The node retries automatically; `trellis worker list` shows its progress, and \
-     `trellis repair lost` lists any affected objects"
-)]
-struct IncompleteRepair(String);
-
 impl Repair {
     pub(super) fn run(self) -> CliResult {
         let (options, action, worker) = match self {
@@ -196,61 +191,15 @@ impl Repair {
             Repair::Scrub(Scrub { options }) => (options, "scrub", Job::Scrub),
         };
         let RunOptions { wait, admin } = options;
+        let path = format!("/v1/repair/{action}");
         admin.with_node(async |mut node| {
-            let before = worker_report(&mut node, worker).await?;
-            let (): () = node.post(&format!("/v1/repair/{action}"), &()).await?;
-            if !wait {
-                return admin.print(&StartedOutput { begun: action }, |_| {
-                    format!("started; `trellis status{}` shows the result", admin.options())
-                });
+            if wait {
+                return wait::run(&admin, &mut node, &path, worker).await;
             }
-            let finished = wait_for(&mut node, &before).await?;
-            admin.print(&finished, |finished| {
-                format!(
-                    "{} {}: {} {}, {}",
-                    match finished.paused {
-                        Some(_) => "stopped after",
-                        None => "done in",
-                    },
-                    format_duration(finished.seconds),
-                    steps_of(finished).0,
-                    worker.unit(),
-                    bytes(finished.done.bytes)
-                )
-            })?;
-            match finished.paused {
-                Some(reason) => Err(IncompleteRepair(reason).into()),
-                None => Ok(()),
-            }
+            let (): () = node.post(&path, &()).await?;
+            admin.print(&StartedOutput { begun: action }, |_| {
+                format!("started; `trellis status{}` shows the result", admin.options())
+            })
         })
-    }
-}
-
-async fn worker_report(node: &mut Client, worker: Job) -> Result<WorkerReport, ClientError> {
-    let workers: Vec<WorkerReport> = node.get("/v1/workers").await?;
-    let found = workers.into_iter().find(|report| report.worker == worker);
-    Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))
-}
-
-/// Waits until the worker has finished the requested repair. `before` is the worker's report from before the request.
-async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerReport, ClientError> {
-    // An anti-entropy repair in progress picks up the new request, and a scrub restarts, so one more run is enough.
-    let runs = before.runs + 1;
-    let mut progress = Progress::new();
-    loop {
-        let current = worker_report(node, before.worker).await?;
-        if current.runs >= runs && current.state != WorkerState::Working {
-            return Ok(current);
-        }
-        let (done, total) = steps_of(&current);
-        progress.show(&Step {
-            done,
-            total,
-            unit: current.worker.unit(),
-            copied: current.done,
-            bytes_per_s: current.bytes_per_s,
-            seconds_left: current.seconds_left,
-        });
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -16,7 +16,7 @@ use crate::start::salvage::{self, Options, Report};
 ///
 /// Without --yes, the command only reports what is lost. With --yes, it writes a new row store and keeps the damaged one beside
 /// it, which needs free space for a copy of the `rows` directory. Objects whose content is lost then return an error until they
-/// are overwritten or deleted.
+/// are overwritten or deleted. The command does not read block files, which hold the content of objects above 64 KiB.
 ///
 /// In a cluster, replace the node instead.
 #[derive(Debug, Args)]
@@ -56,9 +56,13 @@ impl Salvage {
     }
 
     fn describe(&self, report: &Report) -> String {
-        let intact = counted(report.intact_objects, "object is", "objects are");
+        let intact = format!(
+            "The records of {} are intact. Block files were not read; to verify them, start the node and run `trellis \
+             repair scrub --wait`.",
+            counted(report.intact_objects, "object", "objects")
+        );
         if report.is_intact() {
-            return format!("The commit log is complete and {intact} intact. Nothing was changed.");
+            return format!("The commit log is complete, and nothing was changed.\n{intact}");
         }
         let list = |title: String, items: &[String]| match items {
             [] => String::new(),
@@ -70,10 +74,10 @@ impl Salvage {
             text += "The damaged part may hold other changes, which cannot be listed. Objects created by them are missing, and \
                      objects overwritten or deleted by them return to an earlier state.\n\n";
         }
-        text += &format!("{intact} intact.\n");
+        text += &format!("{intact}\n");
         if report.unreachable_objects > 0 {
             let unreachable = report.unreachable_objects;
-            text += &format!("{unreachable} of them cannot be reached, because the record of their bucket is lost.\n");
+            text += &format!("Of these objects, {unreachable} cannot be reached, because their bucket is lost.\n");
         }
         text + &match (self.yes, &report.damaged_store) {
             (false, _) => {

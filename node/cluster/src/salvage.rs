@@ -59,7 +59,7 @@ pub enum SalvageError {
 /// The result of a salvage.
 #[derive(Debug, Default)]
 pub struct Salvaged {
-    /// The number of intact objects, including noncurrent versions.
+    /// The number of objects whose rows are intact, including noncurrent versions. Their blocks are not read.
     pub objects: u64,
     /// How many of them belong to buckets whose own record is lost, and so cannot be reached.
     pub unreachable_objects: u64,

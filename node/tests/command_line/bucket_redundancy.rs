@@ -152,4 +152,14 @@ fn import_restores_a_lost_block_and_skips_other_files() {
     fs::remove_file(block_file(&data_dir, &content)).unwrap();
     assert_eq!(query(&import), expected);
     assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
+
+    // Unlike permissions, a loop of links also stops root.
+    for unreadable in [disk.path().join("blocks/damaged"), empty.path().join("blocks")] {
+        _ = fs::remove_dir_all(&unreadable);
+        std::os::unix::fs::symlink(&unreadable, &unreadable).unwrap();
+        let error = fails(1, &arguments(home.path(), &import));
+        assert!(error.contains(&format!("skipping {}", text(&unreadable))), "{error}");
+        assert!(error.contains("keep these disks"), "{error}");
+        fs::remove_file(unreadable).unwrap();
+    }
 }

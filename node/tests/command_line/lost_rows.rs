@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{json, ok, start_dev, text};
+use super::support::{fails, json, ok, start_dev, text};
 
 /// Overwrites one byte of `body` in the commit log.
 fn corrupt(log: &Path, body: &str) {
@@ -34,10 +34,10 @@ fn corrupt_object_is_listed_until_it_is_overwritten() {
     corrupt(&home.path().join("node-1/rows/log"), &body);
 
     let first_row = || json(&arguments("repair lost --json"))["corrupt"][0].clone();
-    dev.wait_until("the object is listed", || {
-        ok(&arguments("repair scrub --wait"));
-        first_row()["key"] == "cat.jpg"
-    });
+    let error = fails(1, &arguments("repair scrub --wait"));
+    assert!(error.contains("not in sync for 1 partition"), "{error}");
+    dev.wait_until("the object is listed", || first_row()["key"] == "cat.jpg");
+    fails(1, &arguments("repair compare --wait"));
     assert_eq!(first_row()["bucket"], "photos");
     let output = ok(&arguments("repair lost"));
     let expected = "Corrupt, without an intact copy:\n  s3://photos/cat.jpg\n";
@@ -45,4 +45,5 @@ fn corrupt_object_is_listed_until_it_is_overwritten() {
 
     assert_eq!(s3.send(&owner, "PUT /photos/cat.jpg", "restored").status, 200);
     dev.wait_until("the object is no longer listed", || first_row().is_null());
+    ok(&arguments("repair scrub --wait"));
 }

@@ -1,4 +1,4 @@
-//! Block files under the wrong name, as after damage to a directory.
+//! Block files that are corrupt, unreadable, or under the wrong name, as after damage to a directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::access::client::{Caller, Endpoint};
-use super::support::{arguments, json, ok, start_dev, trellis};
+use super::support::{arguments, fails, json, ok, start_dev, trellis};
 
 const OBJECTS: usize = 6;
 const OBJECT_BYTES: usize = 300_000;
@@ -132,4 +132,58 @@ fn scrub_binds_the_file_of_an_earlier_release_to_its_name() {
     setxattr(&path, ATTRIBUTE, checksums, XattrFlags::REPLACE).unwrap();
     ok(&arguments(home, "repair scrub"));
     dev.wait_until("the attribute has its tag again", || attribute() == bound);
+}
+
+#[test]
+fn scrub_succeeds_only_once_a_corrupt_block_is_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let mut dev = start_dev(home, &["--nodes", "3", "--partitions", "4"]);
+    put(home, &create_bucket(home), 1);
+    let blocks = [1, 2, 3].map(|node| home.join(format!("node-{node}/blocks")));
+    dev.wait_until("all nodes have the block", || {
+        blocks.iter().all(|blocks| block_files(blocks).len() == 1)
+    });
+    ok(&arguments(home, "wait"));
+    let intact = block_files(&blocks[0]);
+    fs::write(intact.keys().next().unwrap(), content(2)).unwrap();
+    let output = trellis(&arguments(&home.join("node-1"), "repair scrub --wait"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(block_files(&blocks[0]) == intact);
+}
+
+#[test]
+fn no_command_calls_a_single_node_with_a_corrupt_block_intact() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let dev = start_dev(home, &["--partitions", "4"]);
+    put(home, &create_bucket(home), 1);
+    ok(&arguments(home, "repair scrub --wait"));
+    let (path, _) = block_files(&block_directory(home)).pop_first().unwrap();
+    fs::write(path, content(2)).unwrap();
+    assert!(ok(&arguments(home, "repair lost")).contains("reads no data"));
+    // The first scrub sets the file aside, so the second one reads nothing that is corrupt.
+    for _ in 0..2 {
+        let error = fails(1, &arguments(home, "repair scrub --wait"));
+        assert!(error.contains("not in sync for 1 partition"), "{error}");
+    }
+    dev.kill();
+    let report = ok(&arguments(home, "salvage"));
+    assert!(report.contains("Block files were not read"), "{report}");
+}
+
+#[test]
+fn scrub_fails_if_it_cannot_read_a_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let _dev = start_dev(home, &["--partitions", "4"]);
+    ok(&arguments(home, "repair scrub --wait"));
+    let subdirectory = block_directory(home).join("00/0");
+    fs::create_dir_all(&subdirectory).unwrap();
+    fs::remove_dir(&subdirectory).unwrap();
+    fs::write(&subdirectory, "not a directory").unwrap();
+    let error = fails(1, &arguments(home, "repair scrub --wait"));
+    assert!(error.contains("could not read all data"), "{error}");
 }

@@ -252,6 +252,9 @@ fn cluster_of_three_servers_survives_one_failure() {
     nodes.remove(2).kill();
     nodes[0].wait_until("the failure is detected", || servers.connected(1) == 1);
     assert!(exits_with(3), "it serves, and a node is missing");
+    let lost = trellis(&["repair", "lost", "--config", &servers.config(1)]).output();
+    let warning = String::from_utf8(lost.unwrap().stderr).unwrap();
+    assert!(warning.contains("more data may be affected"), "{warning}");
     let first = ids(&keys)[0].to_owned();
     ok(&["key", "create", "while one is away", "--config", &servers.config(1)]);
     ok(&["key", "delete", &first, "--config", &servers.config(2)]);

@@ -47,7 +47,7 @@ impl FreeRetained {
                     admin.options()
                 ),
                 size => format!(
-                    "released {} of retained blocks; garbage collection deletes those that no object uses",
+                    "released about {} of retained blocks; garbage collection deletes those that no object uses",
                     bytes(size)
                 ),
             })

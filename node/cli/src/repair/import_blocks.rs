@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -32,7 +33,8 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(600);
 ///
 /// Use this if `trellis repair lost` lists objects after a forced layout. Give the disks of all failed nodes together,
 /// because a block of a coded bucket can need fragments from several of them. The command verifies every file, never
-/// changes the disks, and can be repeated. It fails if it finds a block that it cannot rebuild.
+/// changes the disks, and can be repeated. It skips corrupt files, and fails if a block has too few fragments, or if a
+/// file or a directory cannot be read.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  trellis repair import-blocks /mnt/barn/trellis /mnt/office/trellis --data /var/lib/trellis"
@@ -52,15 +54,19 @@ struct Summary {
     unrecoverable: u64,
     /// The files and directories that are corrupt or unreadable.
     skipped_files: u64,
+    /// Whether any of them could not be read, and so may be intact.
+    #[serde(skip)]
+    has_read_error: bool,
 }
 
 type BlockFile = (BlockName, PathBuf);
 
 impl ImportBlocks {
     pub(super) fn run(self) -> CliResult {
-        let roots = block_directories(&self.directories)?;
+        let mut summary = Summary::default();
+        let roots = block_directories(&self.directories, &mut summary)?;
         self.admin.with_node(async |mut node| {
-            let (mut summary, mut progress) = (Summary::default(), Progress::new());
+            let mut progress = Progress::new();
             let mut quarantined = list_quarantined(&roots, &mut summary);
             for number in 0..SUBDIRECTORIES {
                 let mut files = list(&roots, number, &mut summary);
@@ -100,6 +106,13 @@ impl ImportBlocks {
                 let advice = "repeat the command with the disks of more nodes, including removed ones";
                 return Err(format!("some blocks have too few intact fragments; {advice}").into());
             }
+            if summary.has_read_error {
+                return Err(
+                    "some files could not be read, and may hold missing blocks; keep these disks, correct the errors \
+                     above, and repeat the command"
+                        .into(),
+                );
+            }
             Ok(())
         })
     }
@@ -109,6 +122,7 @@ impl Summary {
     fn skip(&mut self, path: &Path, error: &io::Error) {
         note(format!("skipping {}: {error}", path.display()));
         self.skipped_files += 1;
+        self.has_read_error |= error.kind() != io::ErrorKind::InvalidData;
     }
 
     fn describe(&self) -> String {
@@ -123,18 +137,25 @@ impl Summary {
 }
 
 /// The block directories that the arguments refer to. A data directory has none if its node uses other disks for blocks.
-fn block_directories(directories: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
-    let has_blocks = |root: &PathBuf| (0..=u8::MAX).any(|byte| root.join(format!("{byte:02x}")).is_dir());
+fn block_directories(directories: &[PathBuf], summary: &mut Summary) -> Result<Vec<PathBuf>, String> {
     let mut roots = Vec::new();
     for directory in directories {
         fs::read_dir(directory).map_err(|error| format!("cannot read {}: {error}", directory.display()))?;
-        match [directory.join("blocks"), directory.clone()]
+        let mut is_known = true;
+        let has_blocks = |root: &PathBuf| {
+            has_block_subdirectory(root).unwrap_or_else(|error| {
+                summary.skip(root, &error);
+                is_known = false;
+                false
+            })
+        };
+        let root = [directory.join("blocks"), directory.clone()]
             .into_iter()
-            .find(has_blocks)
-        {
-            Some(root) => roots.push(root),
-            None => note(format!("warning: {} contains no blocks", directory.display())),
+            .find(has_blocks);
+        if root.is_none() && is_known {
+            note(format!("warning: {} contains no blocks", directory.display()));
         }
+        roots.extend(root);
     }
     if roots.is_empty() {
         return Err("there is nothing to import; specify a node's data directory and its block directories".into());
@@ -142,23 +163,45 @@ fn block_directories(directories: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(roots)
 }
 
+/// Whether `root` has one of the subdirectories of block files. An error means that this is unknown.
+fn has_block_subdirectory(root: &Path) -> io::Result<bool> {
+    let mut result = Ok(false);
+    let subdirectories = (0..=u8::MAX).map(|byte| format!("{byte:02x}"));
+    for name in subdirectories.chain([QUARANTINE_DIR.to_owned()]) {
+        match fs::metadata(root.join(name)) {
+            Ok(metadata) if metadata.is_dir() => return Ok(true),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => result = Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    result
+}
+
+/// The paths in a directory, which need not exist.
+fn entries(directory: &Path, summary: &mut Summary) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    let listed = fs::read_dir(directory).and_then(|entries| {
+        for entry in entries {
+            paths.push(entry?.path());
+        }
+        Ok(())
+    });
+    if let Err(error) = listed
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        summary.skip(directory, &error);
+    }
+    paths
+}
+
 /// The block files in one subdirectory of all disks.
 fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile> {
     let mut files = Vec::new();
     for root in roots {
         let directory = root.join(format!("{:02x}/{:x}", number / 16, number % 16));
-        let listed = fs::read_dir(&directory).and_then(|entries| {
-            for entry in entries {
-                let entry = entry?;
-                let name = entry.file_name().to_str().and_then(Form::parse);
-                files.extend(name.map(|name| (name, entry.path())));
-            }
-            Ok(())
-        });
-        if let Err(error) = listed
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            summary.skip(&directory, &error);
+        for path in entries(&directory, summary) {
+            let name = path.file_name().and_then(OsStr::to_str).and_then(Form::parse);
+            files.extend(name.map(|name| (name, path)));
         }
     }
     files
@@ -167,12 +210,10 @@ fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile>
 /// The files in the `damaged` directories, by the subdirectory of their content. A misplaced file is intact under that name.
 fn list_quarantined(roots: &[PathBuf], summary: &mut Summary) -> BTreeMap<u64, Vec<BlockFile>> {
     let mut files: BTreeMap<u64, Vec<BlockFile>> = BTreeMap::new();
-    // The directory may not exist.
-    let directories = roots
+    let paths = roots
         .iter()
-        .filter_map(|root| fs::read_dir(root.join(QUARANTINE_DIR)).ok());
-    let paths = directories.flatten().flatten().map(|entry| entry.path());
-    for path in paths.filter(|path| !path.is_dir()) {
+        .flat_map(|root| entries(&root.join(QUARANTINE_DIR), summary));
+    for path in Vec::from_iter(paths.filter(|path| !path.is_dir())) {
         let contents = read_contents(&path).inspect_err(|error| summary.skip(&path, error));
         for content in contents.into_iter().flatten() {
             let as_fragment = FragmentFile::parse(&content).filter(FragmentFile::is_intact);
@@ -200,7 +241,7 @@ fn read_block(files: &[BlockFile], summary: &mut Summary) -> Option<BlockImport>
 
 fn read_file(name: BlockName, path: &Path) -> io::Result<Vec<u8>> {
     let data = read_contents(path)?.find(|data| fragment::is_intact(name, data));
-    data.ok_or_else(|| io::Error::other("the file is corrupt"))
+    data.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is corrupt"))
 }
 
 /// The content of a file in each form that it can have. The suffix of a misplaced file does not show its form.

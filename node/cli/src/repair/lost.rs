@@ -1,9 +1,9 @@
 //! `trellis repair lost`.
 
 use clap::Args;
-use trellis_admin::{LinkState, NodeRole, NodeStatus};
+use trellis_admin::Status;
 use trellis_cluster::{
-    AffectedBucket, AffectedRange, LossReport, LostObject, LostVersion, NeededDisk, UnreadableObjects,
+    AffectedBucket, AffectedRange, LossReport, LostObject, LostVersion, NeededDisk, Reason, UnreadableObjects,
 };
 
 use crate::CliResult;
@@ -19,8 +19,8 @@ const INCOMPLETE: &str =
 /// Objects that an unreachable node or a missing disk may have are listed separately, as unreadable.
 /// After a forced layout, also list missing objects and the affected key ranges.
 ///
-/// Lost blocks are detected by anti-entropy repair. To detect them immediately after a failure, run `trellis repair
-/// compare --wait` on each node. Corrupt records are detected by reads and by `trellis repair scrub`.
+/// The command reads no data, and lists only what the nodes have detected. To detect all missing and corrupt data now, run
+/// `trellis repair scrub --wait` on each node. `trellis repair compare --wait` is faster, but detects only missing data.
 /// After a forced layout, the nodes check all objects, and `trellis status` shows the progress.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -38,12 +38,20 @@ impl LostList {
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let report: LossReport = node.get("/v1/lost").await?;
-            let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-            let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
-            if (nodes.iter()).any(|node| node.role == NodeRole::Storage && !is_connected(node)) {
-                note("Some storage nodes are unreachable. Objects in partitions without a quorum are not listed.");
+            let status: Status = node.get("/v1/status").await?;
+            admin.print(&report, |report| format_report(report, &Names::of(&status.nodes)))?;
+            // A node finds its losses by a comparison, and reports them only if it responds.
+            let unchecked = (status.copies)
+                .count_partitions(|partition| partition.replicas.iter().any(|replica| replica.why != Reason::Lost));
+            if unchecked > 0 {
+                note(format!(
+                    "warning: more data may be affected, because {unchecked} of {} partitions have replicas that are \
+                     unreachable or not in sync; see `trellis status{}`",
+                    status.copies.layout_partitions(),
+                    admin.options()
+                ));
             }
-            admin.print(&report, |report| format_report(report, &Names::of(&nodes)))
+            Ok(())
         })
     }
 }
@@ -51,7 +59,8 @@ impl LostList {
 fn format_report(report: &LossReport, names: &Names<'_>) -> String {
     let unreadable = format_unreadable(report, names);
     let corrupt = format_corrupt(report);
-    let shows_blocks = unreadable.is_none() && corrupt.is_none() || !report.blocks.objects.is_empty();
+    let has_lost_blocks = !report.blocks.objects.is_empty() || report.blocks.more > 0;
+    let shows_blocks = has_lost_blocks || unreadable.is_none() && corrupt.is_none();
     let sections = [
         shows_blocks.then(|| format_lost(report)),
         corrupt,
@@ -107,7 +116,9 @@ fn holders(group: &UnreadableObjects, names: &Names<'_>) -> String {
 fn format_lost(report: &LossReport) -> String {
     let lost = &report.blocks;
     if lost.objects.is_empty() && lost.more == 0 {
-        return "no objects with lost blocks are known".to_owned();
+        return "no objects with lost blocks are known. This command reads no data; to verify it, run `trellis repair \
+                scrub --wait` on each node"
+            .to_owned();
     }
     let mut lines = Vec::new();
     for objects in lost.objects.chunk_by(|first, second| key_of(first) == key_of(second)) {

@@ -33,6 +33,7 @@ pub(crate) struct Report {
     pub(crate) damage: Vec<String>,
     /// Whether some changes are lost whose rows cannot be identified.
     pub(crate) has_unknown_changes: bool,
+    /// The objects whose rows are intact. Their blocks are not read.
     pub(crate) intact_objects: u64,
     /// Intact objects whose bucket is lost.
     pub(crate) unreachable_objects: u64,

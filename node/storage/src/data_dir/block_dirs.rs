@@ -98,11 +98,11 @@ pub enum BlockDirectoryError {
         /// The other path.
         other: PathBuf,
     },
-    /// The directory cannot be declared lost, because it contains blocks.
+    /// The directory cannot be declared lost, because it may contain blocks.
     #[error(
-        "{path} exists and contains blocks, which this node would lose. Set its capacity to \"0\", start the node, \
-         and run `trellis repair scrub --wait` until it is empty; or pass --lost to discard the blocks. Other nodes \
-         may have replicas of them, but not if the replication factor is 1"
+        "{path} contains blocks, which this node would lose, or cannot be read. Set its capacity to \"0\", start the \
+         node, and run `trellis repair scrub --wait` until it is empty. If the disk has failed, pass --lost to discard \
+         the blocks. Other nodes may have replicas of them, but not if the replication factor is 1"
     )]
     HoldsBlocks {
         /// The directory.

@@ -183,19 +183,23 @@ pub fn declare_block_directory_lost(
     Ok(id)
 }
 
-/// Whether the directory is present and not known to be empty. It may have lost only its marker.
+/// Whether the directory is present and not known to be empty. It may have lost only its marker, and an error proves
+/// nothing, because it may concern only this user or one file.
 fn may_hold_blocks(path: &Path, id: DirectoryId) -> bool {
-    let Ok(files) = RootedFiles::open(path) else {
-        return false;
+    let files = match RootedFiles::open(path) {
+        Ok(files) => files,
+        Err(error) => return !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
     };
     match read_marker(&files, path) {
         Ok(Some(marker)) if marker.directory == id => {}
+        Ok(Some(_)) => return false,
         Ok(None) => {
-            return files
+            let is_empty = files
                 .list(path)
-                .is_ok_and(|names| names.iter().any(|name| !is_system_dir(name)));
+                .is_ok_and(|names| names.iter().all(|name| is_system_dir(name)));
+            return !is_empty;
         }
-        Ok(Some(_)) | Err(_) => return false,
+        Err(_) => return true,
     }
     let packing = Packing::from(&BlocksConfig::default());
     match BlockDir::open(Arc::new(files), path, 0, packing) {

@@ -59,6 +59,27 @@ fn foreign_or_invalid_block_directory_is_rejected() {
 }
 
 #[test]
+fn unreadable_disk_is_declared_lost_only_with_its_blocks() {
+    let fixture = Fixture::new(1);
+    put_all(&fixture.open(), 0..4);
+    let path = fixture.path("a");
+    let declare = |loss| declare_block_directory_lost(&fixture.path("data"), &path, loss);
+    let is_rejected = || {
+        matches!(
+            declare(AllowedLoss::Nothing),
+            Err(BlockDirectoryError::HoldsBlocks { .. })
+        )
+    };
+    fs::write(path.join("block-folder.json"), b"{").unwrap();
+    assert!(is_rejected());
+    // Unlike permissions, a loop of links also stops root.
+    fs::rename(&path, fixture.path("moved")).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(is_rejected());
+    declare(AllowedLoss::Blocks).unwrap();
+}
+
+#[test]
 fn disk_declared_lost_is_replaced_and_never_accepted_again() {
     let fixture = Fixture::new(2);
     put_all(&fixture.open(), 0..40);

@@ -52,7 +52,7 @@ pub async fn import_block(
         // A file can be corrupt without its owner knowing, and an operator deletes the objects that stay lost.
         if let Some(state) = state {
             let verified = verified_pieces(coordinator, *node, &place, state).await;
-            intact = intact | verified.unwrap_or(state.pieces);
+            intact = intact | verified.unwrap_or(Pieces::NONE);
         }
         if intact.decodes() {
             return Ok(Imported::NotNeeded);
@@ -97,8 +97,8 @@ pub async fn import_block(
     }
 }
 
-/// The pieces that an owner has read and found intact. `None` if it has no reference to the block, does not reply, or runs
-/// an earlier release.
+/// The pieces that an owner has read and found intact. `None` if it has no reference to the block, or does
+/// not reply.
 async fn verified_pieces(coordinator: &Coordinator, node: NodeId, place: &Place, state: &BlockState) -> Option<Pieces> {
     let request = HandoverRequest::Verify(state.references.first()?.block, state.references.clone());
     let reply = coordinator.call_handover(node, place, request, Bytes::new()).await?;

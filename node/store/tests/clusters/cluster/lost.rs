@@ -234,6 +234,28 @@ fn import_replaces_copies_whose_corruption_no_node_has_noticed() {
 }
 
 #[test]
+fn import_does_not_rely_on_a_copy_that_its_owner_has_not_verified() {
+    Simulation::run(48, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let name = BlockName::of(&body(1));
+        cluster.put(0, "cat", &body(1)).await.unwrap();
+        simulation.sleep(SETTLE_TIME).await;
+        assert!(cluster.nodes.iter().all(|node| node.durable.blocks.corrupt(name)));
+        // The node reports that it has the file, and stops before the request to verify it arrives.
+        let lag = Duration::from_millis(400);
+        cluster.world.network.lag(cluster.peer_id(0), cluster.peer_id(1), lag);
+        let stop = async {
+            simulation.sleep(lag * 3 / 2).await;
+            cluster.nodes[1].process.crash();
+        };
+        let import = import_block(&cluster.nodes[0].coordinator, name, vec![body(1)]);
+        let (imported, ()) = futures_util::future::join(import, stop).await;
+        assert_eq!(imported, Ok(Imported::Restored));
+        assert_eq!(cluster.get(2, "cat").await.unwrap(), body(1));
+    });
+}
+
+#[test]
 fn slow_rebuild_is_a_problem_but_an_ordinary_restart_is_not() {
     Simulation::run(46, |simulation| async move {
         let mut cluster = Cluster::three_nodes(&simulation).await;
