@@ -47,6 +47,18 @@ fn invitation_with_another_address_admits_a_machine_that_cannot_reach_the_config
 }
 
 #[test]
+fn commands_that_add_a_witness_state_its_access() {
+    let home = tempfile::tempdir().unwrap();
+    let (_first, up) = start(home.path(), "home", &["up"]);
+    let data = home.path().join("home/data");
+    let invite = trellis(&["invite", "--data", text(&data)]).output().unwrap();
+    let (_witness, join) = start(home.path(), "cloud", &["join", invitation(&up), "--witness"]);
+    for output in [up, String::from_utf8(invite.stderr).unwrap(), join] {
+        assert!(output.contains("can read and delete everything"), "{output}");
+    }
+}
+
+#[test]
 fn node_that_joins_in_the_foreground_does_not_show_its_invitation() {
     let home = tempfile::tempdir().unwrap();
     let (_first, output) = start(home.path(), "home", &["up"]);

@@ -4,7 +4,7 @@ use clap::Args;
 use trellis_admin::{InvitationResponse, NewInvitation};
 use trellis_config::membership::joining::Invitation;
 
-use super::{reachability, sudo, with_port};
+use super::{INVITATION_WARNING, reachability, sudo, with_port};
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
 use crate::terminal::durations::{HOURS, count_or_duration};
@@ -12,7 +12,8 @@ use crate::terminal::output::note;
 
 /// Print an invitation with which more machines can join the cluster.
 ///
-/// Anyone who has the invitation can join the cluster, so send it over a secure channel.
+/// A machine that joins can read and delete everything in the cluster, even as a witness. Anyone who has the invitation can join,
+/// so send it over a secure channel.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -59,6 +60,7 @@ impl Invite {
             admin.print(&response, |response| {
                 format!("{}trellis join {} --zone ZONE", sudo(), response.invitation)
             })?;
+            note(INVITATION_WARNING);
             let options = format!(" --machines {machines}");
             reachability::invitation_note(&invitation.address, &options)
                 .into_iter()

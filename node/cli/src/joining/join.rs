@@ -50,7 +50,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 Examples:
   trellis join LINE --zone office
   trellis join LINE --zone garden --capacity 2TB --yes
-  trellis join LINE --zone cloud --witness          a small third machine for two storage sites
+  trellis join LINE --zone cloud --witness          a small, trusted third machine for two storage sites
   trellis join LINE --replace garden --yes          replace the failed node in zone garden")]
 pub(crate) struct Join {
     /// The invitation that `trellis up` or `trellis invite` printed. The default is TRELLIS_JOIN, or the content of the
@@ -69,7 +69,8 @@ pub(crate) struct Join {
     /// Join as the witness of two storage sites, so that the cluster survives the failure of either.
     ///
     /// A witness votes, and stores metadata and small objects. It holds other data only while a storage node is
-    /// unavailable. A node that replaces a witness becomes one without this option.
+    /// unavailable, but like every node, it can read and delete everything. A node that replaces a witness becomes one
+    /// without this option.
     #[arg(long, conflicts_with = "replace")]
     witness: bool,
     /// Apply the layout without confirmation.
@@ -156,6 +157,10 @@ impl Join {
             "join",
             json!({ "host": welcome.host, "zone": zone, "replace": replace }),
         );
+        let kind = if *witness { "witness" } else { "machine" };
+        messages.results.push(format!(
+            "Like every node, this {kind} can read and delete everything in the cluster."
+        ));
         inheritance::report(cluster_settings.as_ref(), &installation.config, messages)?;
         Ok(Admission {
             installation,

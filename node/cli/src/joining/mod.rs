@@ -40,6 +40,9 @@ pub(super) use invite::Invite;
 pub(super) use join::Join;
 pub(super) use up::Up;
 
+/// Accompanies every invitation.
+const INVITATION_WARNING: &str = "A machine that joins can read and delete everything in the cluster, even as a witness. \
+                                  Anyone who has this invitation can join, so send it over a secure channel.";
 /// The default data directory of the root user.
 const SYSTEM_DATA: &str = "/var/lib/trellis";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -11,7 +11,7 @@ use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, Invita
 use trellis_config::partitions;
 use trellis_env::Env;
 
-use super::{MachineOptions, not_serving, options, reachability, sudo, wait_until};
+use super::{INVITATION_WARNING, MachineOptions, not_serving, options, reachability, sudo, wait_until};
 use crate::running::runtime;
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
@@ -114,8 +114,8 @@ impl Up {
                 };
                 let response: InvitationResponse = client.post("/v1/invitations", &request).await?;
                 print_line(format!(
-                    "\nWithin 24 hours, run this on {} more machine{}:\n\n  {}trellis join {} --zone ZONE\n\nAnyone \
-                     who has this invitation can join the cluster, so send it over a secure channel.",
+                    "\nWithin 24 hours, run this on {} more machine{}:\n\n  {}trellis join {} --zone ZONE\n\n\
+                     {INVITATION_WARNING}",
                     machines - 1,
                     if machines == 2 { "" } else { "s" },
                     sudo(),

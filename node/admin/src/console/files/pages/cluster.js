@@ -277,7 +277,7 @@ const CommandDialog = ({ command, onClose }) =>
     <p>Install Trellis on the new machine and run this command there:</p>
     <${Command} command=${command} />
     <p class="hint">
-      The invitation admits one machine and expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel. The node appears on this page once it has joined.
+      The invitation admits one machine and expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel. A machine that joins can read and delete everything. The node appears on this page once it has joined.
     </p>
     <footer><button type="button" class="primary" onClick=${onClose}>Done</button></footer>
   <//>`;
