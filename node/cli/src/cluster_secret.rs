@@ -240,6 +240,9 @@ fn format_report(report: &ClusterSecretReport, options: &str) -> String {
         "cluster secret: generation {}, fingerprint {}",
         report.generation, report.fingerprint
     );
+    if report.generation > 0 && report.is_configured {
+        text += "\nconfigured on this node; the other nodes were not checked";
+    }
     for key in &report.revoked {
         text += &format!("\nrevoked: node {}", short_id(key));
     }

@@ -109,6 +109,12 @@ impl Apply {
             warnings::print_disabled_keys(&mut node, &declared).await?;
             keys::skipped_secrets(&current).for_each(|message| note(format!("warning: {message}")));
             inputs.policies.print_warnings();
+            if for_restore {
+                note(
+                    "Lifecycle rules, default retentions, quotas and bucket policies are left out; apply the file \
+                     again after the restore.",
+                );
+            }
             if diff {
                 print_steps(&admin, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
@@ -395,7 +401,7 @@ fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliRes
         return admin.print(&output, |_| String::new());
     }
     if changes.is_empty() {
-        print_line("No changes: the cluster matches the file.");
+        print_line("No changes to make. Anything that the file omits was not compared.");
         return Ok(());
     }
     print_line(changes.join("\n"));

@@ -22,8 +22,8 @@ fn approximate(bucket: &BucketSummary) -> &'static str {
 pub(super) fn columns(bucket: &BucketSummary, counts: Option<ObjectCounts>) -> [String; 3] {
     let numbers = match (counts, bucket.usage) {
         (Some(counts), _) => [counts.current_objects, counts.noncurrent_versions, counts.items],
-        (None, Some(usage)) => return [format!("at most {}", usage.objects), unknown(), unknown()],
-        (None, None) => return [unknown(), unknown(), unknown()],
+        (None, Some(usage)) if usage.is_exact => return [format!("at most {}", usage.objects), unknown(), unknown()],
+        (None, Some(_) | None) => return [unknown(), unknown(), unknown()],
     };
     numbers.map(|number| format!("{}{number}", approximate(bucket)))
 }

@@ -129,7 +129,7 @@ impl Rotate {
             let rotated: SecretSummary = node.post(&path, &()).await?;
             admin.print(&rotated, |rotated| {
                 format!(
-                    "new objects use version {} of encryption key {}",
+                    "added version {} of encryption key {}; other nodes use it for new objects once their caches expire",
                     rotated.version, rotated.name
                 )
             })

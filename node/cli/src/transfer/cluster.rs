@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use trellis_admin::layout::{LayoutReport, Role};
+use trellis_admin::notify::DestinationReport;
 use trellis_admin::{
     BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, ListedBucket, Status, TokenSummary,
 };
@@ -156,6 +157,12 @@ async fn list_cluster_omissions(node: &mut Client, description: &mut Description
     for TokenSummary { name, .. } in tokens {
         description.omit(format!(
             "token {name} is omitted; use `trellis token create` in another cluster"
+        ));
+    }
+    let destinations: Vec<DestinationReport> = node.get("/v1/notifications").await?;
+    for DestinationReport { name, .. } in destinations {
+        description.omit(format!(
+            "the notification destination {name} is omitted; use `trellis notify add` in another cluster"
         ));
     }
     let BandwidthReport { limits, .. } = node.get("/v1/bandwidth").await?;

@@ -57,6 +57,23 @@ fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
 }
 
 #[test]
+fn restore_does_not_deny_that_permanently_deleted_objects_existed() {
+    let node = Node::start();
+    node.as_owner("PUT /photos/cat", &[], "cat");
+    node.run("bucket versioning photos enable");
+    let preview = node.json("bucket restore photos --to 0s --dry-run");
+    node.as_owner("DELETE /photos/cat?versionId=null", &[], "");
+    let output = node.run(&format!(
+        "bucket restore photos --to {}",
+        preview["to"].as_str().unwrap()
+    ));
+    assert!(
+        output.contains("Permanently deleted versions need a backup"),
+        "{output}"
+    );
+}
+
+#[test]
 fn commands_warn_about_a_deny_that_a_version_id_bypasses() {
     let node = Node::start();
     let warns = |command: &str| {

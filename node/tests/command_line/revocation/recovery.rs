@@ -100,6 +100,11 @@ fn single_node_rejects_an_outdated_keychain_and_rebuilds_it_from_all_secrets() {
     fs::write(path("secret-fingerprint"), old_fingerprint).unwrap();
     let node = cluster.start(1, &second);
     assert_eq!(cluster.json(1, "cluster-secret status")["generation"], 2);
+    assert!(
+        !cluster
+            .run(1, "cluster-secret status")
+            .contains("configured on this node")
+    );
     node.kill();
 
     for name in KEYCHAIN_FILES {

@@ -66,7 +66,9 @@ impl Exposure {
     pub fn obstacles(&self, bucket: &str) -> Option<String> {
         let settings = self.public_through.iter().filter_map(|cause| match cause {
             PublicThrough::Permission => None,
-            PublicThrough::Policy => Some("its policy allows anonymous access (`aws s3api delete-bucket-policy`)"),
+            PublicThrough::Policy => {
+                Some("its policy allows anonymous access (`aws s3api put-bucket-policy` without those statements)")
+            }
             PublicThrough::Acl => Some("its ACL is public (`aws s3api put-bucket-acl --acl private`)"),
         });
         let mut causes: Vec<String> = settings.map(str::to_owned).collect();

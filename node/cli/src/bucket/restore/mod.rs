@@ -27,8 +27,9 @@ const INTERRUPTED: u8 = 130;
 /// Restore the objects of a versioned bucket, or of a prefix, to an earlier time.
 ///
 /// The command previews the changes and asks for confirmation. It then copies the version that each key had at that time to a
-/// new current version, and hides objects that did not exist then behind delete markers. It copies no block data and removes no
-/// version, so another restore can undo it. To resume an interrupted restore, run it again with the timestamp that it printed.
+/// new current version, and hides objects that did not exist then behind delete markers. It neither reads nor copies block data,
+/// and removes no version, so another restore can undo it. To resume an interrupted restore, run it again with the timestamp that it
+/// printed.
 ///
 /// A permanently deleted version cannot be restored. Its key gets the next older version or, if there is none, is hidden. A key with
 /// only later versions, one of them written without versioning, is skipped, because its earlier state is unknown.
@@ -39,7 +40,7 @@ Examples:
   trellis bucket restore photos --to 2026-01-31T09:00:00+01:00 --keep-newer --dry-run
 
 Exit codes:
-  0    all objects were restored, or --dry-run examined all objects
+  0    all objects were examined, and without --dry-run all changes were made
   1    some keys failed, the restore was not confirmed, or another error occurred
   2    invalid command line
   130  the restore was interrupted")]
@@ -214,11 +215,14 @@ impl Job<'_> {
         self.show(&format!("Restore of {scope} to {to} ({age} ago):\n"));
         let totals = &preview.totals;
         if preview.examined() == 0 {
-            return self.show("There is nothing to restore: no object exists there now, and none existed then.");
+            return self.show(
+                "There is nothing to restore: no object exists there now, and no version from that time remains. \
+                 Permanently deleted versions need a backup.",
+            );
         }
         self.show(&preview.preview());
         if totals.changes() + preview.failed == 0 {
-            self.show("\nThere is nothing to restore.");
+            self.show("\nThere is nothing to restore from the versions that remain.");
         } else if totals.hide.objects == preview.examined() {
             self.show(
                 "\nWarning: no object has a version from that time, so all objects would be hidden. Check the time.",

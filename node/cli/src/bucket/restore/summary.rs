@@ -46,7 +46,7 @@ impl Summary {
                 "no history: written later, without versioning",
             ),
             ("keep", &totals.keep, "no version from that time"),
-            ("unchanged", &totals.unchanged, "same as then, or already restored"),
+            ("unchanged", &totals.unchanged, "same as the version from that time"),
         ];
         let row = |(action, group, reason): &(&str, &RestoreGroup, &str)| {
             let (objects, size) = (group.objects.to_string(), bytes(group.bytes));

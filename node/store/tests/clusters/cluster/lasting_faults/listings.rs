@@ -5,8 +5,10 @@ use std::ops::Bound;
 use trellis_cluster::replica::Payload;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
+use trellis_s3api::query::Filter;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::listing::{Query, list_objects};
+use trellis_s3api::store::search::Search;
 use trellis_s3api::store::versions::{VersionBound, VersionScan};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::row::{BucketId, Placement};
@@ -84,6 +86,15 @@ fn corrupt_key_is_listed_as_a_placeholder_until_the_offline_replica_returns() {
                 );
                 let error = cluster.get(node, "middle").await.unwrap_err().to_string();
                 assert!(error.contains("corrupt"), "{kind}: {error}");
+                // The placeholder does not match, but the object does.
+                let search = Search {
+                    prefix: String::new(),
+                    from: String::new(),
+                    limit: 10,
+                    filter: Some(Filter::parse("size > 1").unwrap()),
+                };
+                let found = cluster.nodes[node].store.search(&cluster.bucket, search).await;
+                assert!(found.is_err(), "{kind}");
             }
             cluster.restart(1, cluster.nodes[1].durable.rows.clone());
             simulation.sleep(HALF_MINUTE).await;
