@@ -91,7 +91,10 @@ pub use inventory::workers::{PartitionWork, WorkProgress, WorkerError, WorkerRep
 pub use jobs::collector::{CollectionCounts, Collector, deleted_with_bucket};
 pub use jobs::comparison::Comparison;
 pub use jobs::conversion::{Conversion, Imported, announce_redundancy_change, import_block};
-pub use jobs::handover::{HandoverReport, free_retained, handover_of, remove_departed_rows, retained_bytes};
+pub use jobs::handover::{
+    HandoverReply, HandoverReport, free_retained, handover_of, query_handover, remove_departed_rows, retained_bytes,
+    retained_partitions,
+};
 pub use jobs::migration::{Gatekeeper, Migration};
 pub use jobs::runner::Runner;
 pub use jobs::scrub::Scrub;

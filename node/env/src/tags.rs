@@ -152,6 +152,8 @@ pub mod layout_record {
 /// The second byte of a key in [`table::EVENTS`].
 pub mod event_record {
     tags! {
+        /// The time at which the queue of a webhook last discarded an event.
+        LOST = b'l';
         /// An event that is waiting for delivery to a webhook.
         WAITING = b'w';
         /// A pending change, which is recorded before the write and whose outcome is not known yet.

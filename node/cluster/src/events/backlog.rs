@@ -3,7 +3,9 @@
 //! The events themselves are in the row store. The index is rebuilt from it when the node starts.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
@@ -26,6 +28,9 @@ pub(super) struct BucketBacklog {
     /// The events by row key, which sorts in the order of delivery.
     pub(super) events: BTreeMap<Bytes, Entry>,
     pub(super) failure: Option<Failure>,
+    /// The monotonic times of the first and the last failed attempt since the last successful one. Unlike `failure`, it
+    /// ignores waits for other nodes.
+    pub(super) failed_attempts: Option<Range<Duration>>,
     /// Ends the backoff of the delivery task.
     pub(super) retry_now: Arc<Notify>,
 }

@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response};
 use trellis_env::Env;
 use trellis_env::http::{Authorities, HttpClient};
 
 use super::Webhook;
 use super::config::split_credentials;
 
-/// The time limit for one attempt.
-const TIMEOUT: Duration = Duration::from_secs(15);
+/// The time limit for the status of a response. A webhook may process the event first, and would repeat that work after
+/// every timeout.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// The time limit for the body of a response. After a slower one, the connection is not reused.
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum size of a response body that is read. After a longer one, the connection is not reused.
 const RESPONSE_MAX_BYTES: usize = 64 << 10;
 
@@ -44,25 +48,28 @@ impl Connection {
             Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.send(message)).await,
             result => result,
         };
-        match result {
-            Ok(Ok(status)) if status.is_success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("the webhook returned {status}")),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no response within {} s", TIMEOUT.as_secs())),
+        let response = result
+            .map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?
+            .map_err(|error| error.to_string())?;
+        let status = response.status();
+        // Only the status decides. The body is read so that the connection can be reused.
+        let body = Limited::new(response.into_body(), RESPONSE_MAX_BYTES).collect();
+        let _ = env.timeout(BODY_TIMEOUT, body).await;
+        if status.is_success() {
+            Ok(())
+        } else {
+            Err(format!("the webhook returned {status}"))
         }
     }
 
-    async fn send(&mut self, message: Bytes) -> Result<StatusCode, Failure> {
+    async fn send(&mut self, message: Bytes) -> Result<Response<Incoming>, Failure> {
         let client = match self.client.take() {
             Some(client) => client,
             None => HttpClient::new(&self.env, self.authorities())?,
         };
         let response = client.send(self.request(message)?).await?;
-        let status = response.status();
-        // The connection can be reused only after the body has been read.
-        let _ = Limited::new(response.into_body(), RESPONSE_MAX_BYTES).collect().await;
         self.client = Some(client);
-        Ok(status)
+        Ok(response)
     }
 
     fn authorities(&self) -> Authorities<'_> {

@@ -34,7 +34,7 @@ pub struct WebhookStatus {
     /// The number of buckets with queued events whose new events are being discarded.
     #[serde(default)]
     pub full_buckets: u64,
-    /// The number of events that operators have dropped since the node started.
+    /// The number of events that were dropped since the node started, by an operator or because they were corrupt.
     #[serde(default)]
     pub dropped: u64,
 }

@@ -10,6 +10,7 @@
 mod backlog;
 mod barriers;
 pub mod config;
+mod faults;
 mod http;
 mod inspect;
 mod pending;
@@ -18,6 +19,7 @@ mod sender;
 
 pub use barriers::{Nodes, QueryOutcome};
 pub use config::{BadWebhook, Webhook, WebhookConfig};
+pub use faults::WebhookFault;
 pub use inspect::QueueError;
 pub use inspect::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue, WebhookStatus};
 pub use pending::EventQuery;

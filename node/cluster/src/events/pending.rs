@@ -80,6 +80,11 @@ impl PendingIndex {
             .remove(&(position.row, webhook.to_owned(), position.stamp, number));
     }
 
+    /// The number of changes whose outcome is unknown, and of queued events.
+    pub(super) fn count(&self) -> u64 {
+        (self.unresolved.len() + self.queued.len()) as u64
+    }
+
     /// Serves a query. `last_number` is the highest number assigned so far. Events with numbers in `in_batch` are
     /// ignored, because they are in the caller's batch, which is delivered in order.
     pub(super) fn serve_query(&self, query: &EventQuery, last_number: u64, in_batch: &BTreeSet<u64>) -> OrderReply {

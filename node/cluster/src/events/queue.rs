@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `x`, number | A change that is about to be made ([`ChangeIntent`]). |
 //! | `w`, webhook name, 0, stamp of the change, number | An event that is queued for that webhook. |
+//! | `l`, webhook name, eight zeros | The time of the [last loss](super::faults) of that webhook. |
 //!
-//! Both values are JSON, so that later versions can add fields. Events from older versions have no stamp in their keys,
+//! The values are JSON, so that later versions can add fields. Events from older versions have no stamp in their keys,
 //! and sort first.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use trellis_env::tags::event_record::{EXPECTED, WAITING};
+use trellis_env::tags::event_record::{EXPECTED, LOST, WAITING};
 use trellis_env::tags::table::EVENTS;
 use trellis_env::{CollectTree, Env};
 use trellis_locks::{Mutex, MutexGuard};
@@ -93,7 +94,9 @@ pub(super) struct Outbox {
     /// Notified when an event has been queued.
     pub(super) enqueued: Notify,
     backlog: Mutex<Backlog>,
-    lost: AtomicU64,
+    pub(super) lost: AtomicU64,
+    /// The recorded time of the last loss, in milliseconds since the Unix epoch; zero if there was none.
+    pub(super) last_loss_ms: AtomicU64,
     dropped: AtomicU64,
 }
 
@@ -110,6 +113,7 @@ impl Queue {
                 webhook,
                 enqueued: Notify::new(),
                 lost: AtomicU64::new(0),
+                last_loss_ms: AtomicU64::new(0),
                 dropped: AtomicU64::new(0),
             };
             (outbox.webhook.name.clone(), outbox)
@@ -147,6 +151,12 @@ impl Queue {
                         },
                         None => unconfigured += 1,
                     },
+                    Some(&LOST) => {
+                        if let Some(outbox) = webhook_name_of(key).and_then(|name| queue.outboxes.get(name)) {
+                            let time_ms = serde_json::from_slice(value).unwrap_or_default();
+                            outbox.last_loss_ms.store(time_ms, Ordering::Relaxed);
+                        }
+                    }
                     _ => {
                         if let Ok(intent) = serde_json::from_slice::<ChangeIntent>(value) {
                             queue.pending().add_unresolved(&intent.change.event, number);
@@ -180,13 +190,19 @@ impl Queue {
         self.outboxes.is_empty()
     }
 
+    /// The number of events that this node has yet to deliver, including the changes whose outcome is unknown. Events for
+    /// webhooks that were removed from the configuration are never delivered, and do not count.
+    pub fn undelivered(&self) -> u64 {
+        if self.is_idle() { 0 } else { self.pending().count() }
+    }
+
     /// Durably records that a change is about to be made. Webhooks whose queue is full for the bucket are skipped.
     pub async fn record_intent(
         self: &Arc<Self>,
         change: Change,
-        mut recipients: Vec<Recipient>,
+        recipients: Vec<Recipient>,
     ) -> Result<ChangeGuard, RowsError> {
-        recipients.retain(|recipient| self.has_capacity(&recipient.target, &change.event.bucket));
+        let recipients = self.admit(recipients, &change.event.bucket).await;
         if recipients.is_empty() {
             return Ok(ChangeGuard(None));
         }
@@ -211,19 +227,20 @@ impl Queue {
         }
     }
 
-    fn has_capacity(&self, webhook: &str, bucket: &str) -> bool {
-        let Some(outbox) = self.outboxes.get(webhook) else {
-            return false;
-        };
-        let has_capacity = outbox.backlog().has_capacity(bucket);
-        if !has_capacity && outbox.lost.fetch_add(1, Ordering::Relaxed) == 0 {
-            tracing::error!(
-                webhook,
-                bucket,
-                "event queue is full; discarding new events of the bucket"
-            );
+    /// The recipients whose queues accept an event of the bucket. The others lose it.
+    async fn admit(&self, recipients: Vec<Recipient>, bucket: &str) -> Vec<Recipient> {
+        let mut admitted = Vec::new();
+        for recipient in recipients {
+            let Some(outbox) = self.outboxes.get(&recipient.target) else {
+                continue;
+            };
+            if outbox.backlog().has_capacity(bucket) {
+                admitted.push(recipient);
+            } else {
+                self.record_loss(outbox, bucket).await;
+            }
         }
-        has_capacity
+        admitted
     }
 
     /// Takes the changes whose outcome is unknown, each with its number.
@@ -377,6 +394,9 @@ impl Outbox {
             (None, Some(_)) => tracing::info!(webhook, bucket, "event delivery resumed"),
             (Some(_), Some(_)) | (None, None) => {}
         }
+        if problem.is_none() {
+            queued.failed_attempts = None;
+        }
         let since_ms = failing_since_ms.unwrap_or(now_ms);
         queued.failure = problem.map(|problem| Failure { since_ms, problem });
     }
@@ -439,7 +459,7 @@ impl Drop for ChangeGuard {
     }
 }
 
-fn json(value: &impl Serialize) -> Bytes {
+pub(super) fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value)
         .expect("events have only strings as keys")
         .into()

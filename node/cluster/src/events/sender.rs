@@ -4,6 +4,7 @@
 //! not delay the others. Retries use separate connections, because a webhook can also fail by not responding.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -144,6 +145,7 @@ impl Delivery<'_> {
                 Attempt::Failed(problem) => {
                     self.progress.failed(&self.outbox.webhook.name, &bucket, &problem);
                     self.record(&bucket, Some(problem));
+                    self.outbox.record_failure(&bucket, self.queue.env.clock.monotonic());
                     self.sleep(&bucket, backoff).await;
                     (pool, backoff, poll_interval) = (&self.retries, (backoff * 2).min(BACKOFF_MAX), POLL_MIN);
                 }
@@ -172,26 +174,20 @@ impl Delivery<'_> {
         problems.next().map_or(Attempt::Delivered, Attempt::Failed)
     }
 
-    /// Sends events in order, stops at the first failure, and removes the delivered ones from the queue.
+    /// Sends events in order, and stops at the first failure.
     async fn send(&self, bucket: &str, pool: &Pool, events: Vec<&Queued>) -> Result<(), String> {
-        let (mut delivered, mut result) = (Vec::new(), Ok(()));
         for queued in events {
             // An operator may have dropped the event since the batch was read.
             if !self.outbox.contains(bucket, &queued.key) {
                 continue;
             }
-            result = pool.post(queued.stored.message(self.region).into()).await;
-            if result.is_err() {
-                break;
-            }
-            delivered.push(queued.key.clone());
+            pool.post(queued.stored.message(self.region).into()).await?;
             self.progress.delivered();
-        }
-        if !delivered.is_empty() {
-            let removed = self.queue.remove(self.outbox, bucket, &delivered);
+            // A slow webhook can need hours for a batch, and a restart would repeat every event that is still queued.
+            let removed = self.queue.remove(self.outbox, bucket, slice::from_ref(&queued.key));
             removed.map_err(|error| format!("cannot update the event queue: {error}"))?;
         }
-        result
+        Ok(())
     }
 
     fn record(&self, bucket: &str, problem: Option<String>) {

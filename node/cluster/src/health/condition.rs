@@ -15,13 +15,14 @@ use trellis_spec::row::VersionedKey;
 use trellis_storage::DATA_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
+use crate::events::WebhookFault;
 use crate::inventory::conversion::ConversionReport;
 use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
 use crate::inventory::lost::PossibleHolders;
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
-use crate::jobs::handover::retained_bytes;
+use crate::jobs::handover::{retained_bytes, retained_partitions};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
 use crate::wire::head_only;
@@ -99,6 +100,12 @@ pub struct Condition {
     /// The size of the block files that it keeps only because of a forced layout. Omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained_bytes: Option<u64>,
+    /// The partitions in which it deletes no block, because of a forced layout. Version 0.6.0 omits them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retained_partitions: Vec<Partition>,
+    /// The faults of its webhooks. Version 0.6.0 omits them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub webhook_faults: Vec<WebhookFault>,
 }
 
 impl Condition {
@@ -183,6 +190,8 @@ impl StatusServer<'_> {
             stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
             conversion: (conversion != ConversionReport::default()).then_some(conversion),
             retained_bytes: retained_bytes(self.replica),
+            retained_partitions: retained_partitions(self.replica),
+            webhook_faults: self.replica.events.iter().flat_map(|queue| queue.faults()).collect(),
             uncompared: copies.uncompared(&assigned),
             without_capacity: copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),

@@ -79,13 +79,15 @@ pub struct UnderReplicated {
     pub replicas: Vec<(NodeId, Reason, Missing)>,
 }
 
-/// The amount of data that replicas are missing. Each replica counts separately.
+/// An estimate of the data that replicas are missing. Each replica counts separately. It omits the writes and deletions
+/// since the last count of each partition, and the size of lost blocks, which is unknown.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "MissingData"))]
 pub struct Missing {
-    /// A lower bound: the amount by which other replicas are known to hold more.
+    /// The amount by which other replicas held more at their last count.
     pub at_least: Amount,
-    /// An upper bound: the amount that other replicas held at their last count, less what an `outdated` replica held.
+    /// The amount that other replicas held at their last count, less what an `outdated` replica held. It is not an upper
+    /// bound, because any amount may have been written since.
     pub at_most: Amount,
     /// The number of partition replicas whose size no node has counted yet.
     pub uncounted: u64,

@@ -38,8 +38,8 @@ use crate::replica::Replica;
 pub use departed::remove_departed_rows;
 use pass::Pass;
 use report::HandoverState;
-pub use report::{HandoverReport, handover_of};
-pub use retention::{free_retained, retained_bytes};
+pub use report::{HandoverReply, HandoverReport, handover_of, query_handover};
+pub use retention::{free_retained, retained_bytes, retained_partitions};
 
 /// Starts a round of the handover.
 #[derive(Default)]

@@ -36,7 +36,7 @@ pub struct HandoverReport {
 }
 
 impl HandoverReport {
-    /// Whether the node has handed over all its data.
+    /// Whether the node has handed over all its rows and blocks.
     pub fn is_complete(&self) -> bool {
         *self == HandoverReport::default()
     }
@@ -106,26 +106,45 @@ impl HandoverState {
     }
 }
 
-/// The reply to [`Inquiry::Handover`].
+/// A node's reply to the query for its handover.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HandoverReply {
-    handover: HandoverReport,
+pub struct HandoverReply {
+    /// The report about its rows and blocks.
+    pub handover: HandoverReport,
+    /// The newest layout that it knows. Version 0.6.0 omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<LayoutVersion>,
+    /// The number of events that it has yet to deliver, and that no other node has. Version 0.6.0 omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undelivered_events: Option<u64>,
 }
 
 impl StatusServer<'_> {
     pub(crate) fn handover_reply(&self) -> Message {
         let newest = self.replica.layouts().now().newest();
-        let handover = self.replica.private.get::<HandoverState>().report(newest);
-        encode_status(&HandoverReply { handover })
+        encode_status(&HandoverReply {
+            handover: self.replica.private.get::<HandoverState>().report(newest),
+            layout: Some(newest),
+            undelivered_events: Some(self.replica.events.as_ref().map_or(0, |queue| queue.undelivered())),
+        })
     }
 }
 
-/// The report of a node, which may be this one. `None` if the node does not reply.
+/// The reply of a node, which may be this one. `None` if the node does not reply.
 #[boxed]
-pub async fn handover_of(coordinator: &Coordinator, node: NodeId) -> Option<HandoverReport> {
+pub async fn query_handover(coordinator: &Coordinator, node: NodeId) -> Option<HandoverReply> {
     if node != coordinator.me() && !coordinator.is_connected(node) {
         return None;
     }
-    let reply = coordinator.calls.status_reply(node, &Inquiry::Handover).await?;
-    decode_status(&reply).map(|reply: HandoverReply| reply.handover)
+    let message = coordinator.calls.status_reply(node, &Inquiry::Handover).await?;
+    let mut reply: HandoverReply = decode_status(&message)?;
+    // A node that has not learned of its removal has left no partition, so it reports nothing to hand over.
+    let newest = coordinator.layouts().now().newest();
+    reply.handover.is_checking |= reply.layout.is_some_and(|layout| layout != newest);
+    Some(reply)
+}
+
+/// Like [`query_handover`], for only the rows and blocks.
+pub async fn handover_of(coordinator: &Coordinator, node: NodeId) -> Option<HandoverReport> {
+    Some(query_handover(coordinator, node).await?.handover)
 }

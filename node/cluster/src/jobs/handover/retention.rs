@@ -14,6 +14,7 @@ use trellis_spec::row::BlockName;
 use super::{Handover, wake};
 use crate::common::keyspace::CellsError;
 use crate::coordinator::Coordinator;
+use crate::layouts::LayoutSnapshot;
 use crate::permit::partitions_awaiting_references;
 use crate::replica::Replica;
 
@@ -42,6 +43,24 @@ pub fn retained_bytes(replica: &Replica) -> Option<u64> {
     (bytes > 0).then_some(bytes)
 }
 
+/// The partitions in which this node deletes no block, whether or not they have an unused one yet.
+pub fn retained_partitions(replica: &Replica) -> Vec<Partition> {
+    retained_in(replica, &replica.layouts().now())
+}
+
+fn retained_in(replica: &Replica, snapshot: &LayoutSnapshot) -> Vec<Partition> {
+    let knowledge = &snapshot.peer.knowledge;
+    // This runs for every status, and most clusters have never been forced.
+    if knowledge.newest_first().all(|layout| layout.forced.is_none()) {
+        return Vec::new();
+    }
+    let cleared = replica.block_store().cleared();
+    let partitions = knowledge.newest().into_iter().flat_map(Layout::block_partitions);
+    partitions
+        .filter(|partition| cleared.retains(&snapshot.peer, *partition))
+        .collect()
+}
+
 /// Durably ends the retention of blocks in all partitions of this node, and returns their size. They are then deleted
 /// like any others: if a quorum does not use them, or after their handover.
 #[boxed]
@@ -51,13 +70,7 @@ pub async fn free_retained(coordinator: &Coordinator) -> Result<u64, CellsError>
     let bytes = retained_bytes(replica).unwrap_or(0);
     let snapshot = coordinator.layouts().now();
     // An unfinished handover in another partition must stay protected against a later force.
-    let partitions = snapshot
-        .newest_layout()
-        .into_iter()
-        .flat_map(|layout| layout.block_partitions());
-    let retained: Vec<Partition> = partitions
-        .filter(|partition| cleared.retains(&snapshot.peer, *partition))
-        .collect();
+    let retained = retained_in(replica, &snapshot);
     if !retained.is_empty() {
         replica.cells().ready().await?;
         let position = cleared.raise(&retained, snapshot.newest())?;

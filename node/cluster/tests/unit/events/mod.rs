@@ -1,5 +1,6 @@
 //! Delivery of events to a local webhook.
 
+mod faults;
 mod isolation;
 
 use std::collections::BTreeMap;
@@ -124,13 +125,16 @@ fn webhook(url: String, temp_dir: &std::path::Path, queue_max: u64) -> WebhookCo
 }
 
 fn open(disk: &MemoryDisk, webhook: &WebhookConfig) -> Arc<Queue> {
+    open_in(&Env::real(), disk, webhook)
+}
+
+fn open_in(env: &Env, disk: &MemoryDisk, webhook: &WebhookConfig) -> Arc<Queue> {
     let flush = Flush::After {
         least: Duration::ZERO,
         most: Duration::from_millis(1),
     };
-    let env = Env::real();
-    let (rows, _) = MemoryRows::open(disk, env.clone(), flush).unwrap();
-    trellis_cluster::events::open(&env, Arc::new(rows), std::slice::from_ref(webhook)).unwrap()
+    let (rows, _) = MemoryRows::open(disk, Env::real(), flush).unwrap();
+    trellis_cluster::events::open(env, Arc::new(rows), std::slice::from_ref(webhook)).unwrap()
 }
 
 fn change(key: &str) -> Change {
@@ -291,5 +295,6 @@ async fn change_without_an_outcome_stays_unresolved_across_a_restart() {
     assert_eq!(keys(&queue), ["abandoned"]);
     let reopened = open(&disk, &webhook);
     assert_eq!(keys(&reopened), ["abandoned", "in progress"]);
+    assert_eq!(reopened.undelivered(), 2, "each of them may become an event");
     drop(in_progress);
 }
