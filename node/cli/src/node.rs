@@ -231,7 +231,9 @@ fn format_forgotten(forgotten: &ForgottenNode) -> String {
         true => {
             "\nKeep its directories: they may hold data that was lost when a layout was forced (docs/operate/recovery.md)"
         }
-        false => "",
+        false => {
+            "\nIts data was not checked: keep its directories unless the status has shown that it has handed over all its data"
+        }
     };
     format!("{result}{advice}")
 }

@@ -130,7 +130,7 @@ fn format_list(destinations: &[DestinationReport]) -> String {
                 let attempts = counted(failure.attempts, "attempt", "attempts");
                 format!("{attempts} failed, last on node {}: {}", failure.sender, failure.error)
             }
-            None => "ok".to_owned(),
+            None => "no known failure".to_owned(),
         };
         [
             destination.name.clone(),

@@ -122,6 +122,7 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     assert!(status_of(1).contains("backup usb has stopped"), "{}", status_of(1));
     servers.run_on(1, &["backup", "forget", "usb"]);
     assert!(output.contains(&format!("node {old_id} is forgotten")), "{output}");
+    assert!(output.contains("Its data was not checked"), "{output}");
     let repetition = servers.run_on(1, &["node", "forget", &old_id]);
     assert!(repetition.contains("was already forgotten"), "{repetition}");
     let mut second = servers.start(2);

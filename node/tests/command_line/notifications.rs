@@ -11,7 +11,8 @@ use trellis_locks::Mutex;
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
-use super::support::{Process, fails, json, text, trellis};
+use super::support::{Process, fails, get, json, text, trellis};
+use super::webhooks::start_with_full_queue;
 
 const SECRET: &str = "s3cr3t";
 
@@ -260,6 +261,22 @@ fn disk_problems_arrive_once_while_other_receivers_hang_or_fail() {
 }
 
 #[test]
+fn events_that_one_node_has_lost_are_a_problem_on_all_nodes() {
+    let servers = Servers::generate(2, 4);
+    let [mut first, _second] = start_with_full_queue(&servers);
+    let receiver = Receiver::add(&servers, "json --after 1s");
+    receiver.wait_for(&mut first, "started", "events-lost");
+    let id = format!("events-lost/{:.16}/audit", servers.id(2));
+    assert!(receiver.reported("started", "id").contains(&id));
+    first.wait_until("the status of the other node has the problem", || {
+        servers.status(1)["overall"].to_string().contains("events-lost")
+    });
+    first.wait_until("its strict probe fails", || {
+        get(&servers.endpoints[0], "/health/strict").is_some_and(|(code, _)| code == 503)
+    });
+}
+
+#[test]
 fn heartbeat_is_added_only_after_a_successful_test_and_can_be_removed() {
     let servers = Servers::generate(1, 2);
     let (mut node, config) = (servers.spawn(1), servers.config(1));
@@ -279,6 +296,8 @@ fn heartbeat_is_added_only_after_a_successful_test_and_can_be_removed() {
     node.wait_until("a heartbeat follows the test", || monitor.accepted().len() > 1);
     assert_eq!(monitor.accepted()[1].0, format!("GET /{SECRET}?up HTTP/1.1"));
     rejects(&["add", "heartbeat", &monitor.url], "already exists");
+    let export = servers.run_on(1, &["export"]);
+    assert!(export.contains("destination heartbeat is omitted"), "{export}");
     servers.run_on(1, &["notify", "test", "heartbeat"]);
     assert!(monitor.accepted().len() > 2);
     let expected = serde_json::json!([{ "name": "heartbeat", "kind": "heartbeat", "after_s": null, "failure": null }]);

@@ -38,8 +38,11 @@ fn retained_blocks_are_reported_until_an_operator_frees_them() {
         let problems = report()["overall"]["problems"].take();
         (problems.as_array().unwrap().iter()).any(|problem| problem["code"] == "blocks-retained")
     };
-    dev.wait_until("the former owner reports its blocks", warns);
-    assert!(report()["retained"][0]["bytes"].as_u64().unwrap() >= 80_000);
+    dev.wait_until("the former owner warns", warns);
+    assert!(report()["retained"][0]["partitions"][0].as_u64().unwrap() < 4);
+    dev.wait_until("it has counted its blocks", || {
+        report()["retained"][0]["bytes"].as_u64() >= Some(80_000)
+    });
     assert!(status(&["--data", text(&dirs[1])]).contains(&format!("trellis {FREE}")));
 
     let unconfirmed = fails(1, &arguments(&dirs[1], "repair free-retained"));

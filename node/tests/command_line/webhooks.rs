@@ -4,11 +4,14 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use trellis_testkit::sign::sign_version_2;
 
-use super::support::{fails, free_ports, json as run_json, ok, start_dev, status, text};
+use super::access::client::{Caller, Endpoint};
+use super::generated::Servers;
+use super::support::{Process, fails, free_ports, json as run_json, ok, start_dev, status, text};
 
 const RULES: &str = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::audit:webhook</Queue>\
                      <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
@@ -31,6 +34,49 @@ fn put(home: &Path, key: &Value, resource: &str, body: &str) -> String {
     stream.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     response
+}
+
+/// Starts two nodes whose webhook is offline. The second one queues two events, and loses a third.
+pub(super) fn start_with_full_queue(servers: &Servers) -> [Process; 2] {
+    let url = format!("http://127.0.0.1:{}/", free_ports(1));
+    let mut nodes = [1, 2].map(|number| {
+        let mut config = fs::File::options().append(true).open(servers.config(number)).unwrap();
+        writeln!(config, "[[webhook]]\nname = \"audit\"\nurl = \"{url}\"\nqueue_max = 2").unwrap();
+        servers.spawn(number)
+    });
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
+        node.wait_until_healthy(endpoint);
+    }
+    let key = run_json(&["key", "create", "app", "--json", "--config", &servers.config(2)]);
+    let owner = Caller::of_key(&key);
+    let s3 = Endpoint::new(&servers.endpoints[1]);
+    assert_eq!(s3.send(&owner, "PUT /photos", "").status, 200);
+    assert_eq!(s3.send(&owner, "PUT /photos?notification", RULES).status, 200);
+    for name in ["a", "b", "c"] {
+        assert_eq!(s3.send(&owner, &format!("PUT /photos/{name}"), "body").status, 200);
+    }
+    nodes
+}
+
+#[test]
+fn removed_node_has_not_handed_over_its_data_while_it_has_events() {
+    let servers = Servers::generate(2, 4);
+    let [mut first, _second] = start_with_full_queue(&servers);
+    servers.run_on(1, &["layout", "remove", &servers.id(2)]);
+    servers.run_on(1, &["layout", "config", "--replication-factor", "1"]);
+    servers.run_on(1, &["layout", "apply", "--wait"]);
+    let removed = || servers.status(1)["former_owners"][0].take();
+    first.wait_until("only the events remain", || {
+        let only_reason = "do not erase it: it has yet to deliver 2 of its events";
+        removed()["summary"]
+            .as_str()
+            .is_some_and(|summary| summary.contains(only_reason))
+    });
+    assert_eq!(removed()["is_empty"], false);
+    assert!(status(&["--config", &servers.config(2)]).contains("events-lost"));
+
+    servers.run_on(2, &["webhook", "drop", "audit", "photos", "--all"]);
+    first.wait_until("the node is empty", || removed()["is_empty"] == true);
 }
 
 #[test]
@@ -93,8 +139,37 @@ fn operator_lists_and_drops_undeliverable_events() {
     assert!(error.contains("no webhook named \"typo\""), "{error}");
 }
 
+/// Uploads an object with a signed form over HTTP/2, and returns the response.
+fn post_form(home: &Path, key: &Value) -> String {
+    let endpoints = fs::read_to_string(home.join("endpoints.txt")).unwrap();
+    let url = format!("{}/photos", endpoints.trim());
+    let policy =
+        json!({ "expiration": "2096-01-01T00:00:00Z", "conditions": [{ "bucket": "photos" }, { "key": "a" }] });
+    let policy = base64_simd::STANDARD.encode_to_string(policy.to_string());
+    let signature = sign_version_2(key["secret"].as_str().unwrap(), &policy);
+    let mut curl = Command::new("curl");
+    curl.args(["-qsi", "--noproxy", "*", "--http2-prior-knowledge", &url]);
+    for (name, value) in [
+        ("key", "a"),
+        ("AWSAccessKeyId", key["id"].as_str().unwrap()),
+        ("policy", &policy),
+        ("signature", &signature),
+        ("file", "body"),
+    ] {
+        curl.args(["--form-string", &format!("{name}={value}")]);
+    }
+    let response = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+    assert!(response.contains(&format!("location: {url}/a\r\n")), "{response}");
+    response
+}
+
 #[test]
 fn event_names_the_request_that_caused_it() {
+    assert_event_names_its_request(|home, key| put(home, key, "/photos/a", "body"));
+    assert_event_names_its_request(post_form);
+}
+
+fn assert_event_names_its_request(upload: fn(&Path, &Value) -> String) {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -104,7 +179,7 @@ fn event_names_the_request_that_caused_it() {
     let key = run_json(&["key", "create", "app", "--json", "--data", data]);
     ok(&["bucket", "create", "photos", "--owner", "app", "--data", data]);
     put(home.path(), &key, "/photos?notification", RULES);
-    let response = put(home.path(), &key, "/photos/a", "body");
+    let response = upload(home.path(), &key);
 
     let mut connection = None;
     running.wait_until("the node connects to the webhook", || {

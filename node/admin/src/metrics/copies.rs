@@ -30,7 +30,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     );
     gauges.optional_gauge(
         "blocks_read_since_timestamp_seconds",
-        "All blocks written before this time have since been scrubbed; omitted until the first scrub finishes",
+        "The responding nodes have scrubbed all blocks written before this time; omitted until the first scrub finishes",
         redundancy.blocks_read_since_ms.map(|ms| ms / 1000),
     );
     gauges.gauge(
@@ -51,7 +51,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     );
     gauges.gauge(
         "missing_bytes",
-        "Upper bound on the data that replicas are missing",
+        "Estimate of the data that replicas are missing, without the writes since the last count",
         redundancy.missing.at_most.bytes,
     );
     let reason_label = |cause: &Cause| {

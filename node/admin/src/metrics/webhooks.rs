@@ -21,7 +21,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
     gauges.gauge_family("webhook_events_waiting", help, samples(|status| status.waiting));
     let help = "Events that were discarded because the queue of a webhook was full";
     gauges.counter_family("webhook_events_lost", help, samples(|status| status.lost));
-    let help = "Events that an operator dropped from the queue of a webhook";
+    let help = "Events that were dropped from the queue of a webhook, by an operator or as corrupt";
     gauges.counter_family("webhook_events_dropped", help, samples(|status| status.dropped));
     let help = "Buckets whose events currently cannot be delivered to a webhook";
     gauges.gauge_family(

@@ -41,7 +41,8 @@ pub struct RedundancyReport {
     pub queried_ms: Option<u64>,
     /// All writes acknowledged before this time are on every replica. `None` unless the state is `Full`.
     pub full_until_ms: Option<u64>,
-    /// All blocks written before this time have since been scrubbed. `None` until the first scrub finishes.
+    /// On the nodes that replied, all blocks written before this time have since been scrubbed. `None` until the first
+    /// scrub finishes.
     pub blocks_read_since_ms: Option<u64>,
     /// The total number of row and block partitions.
     pub partitions: u64,

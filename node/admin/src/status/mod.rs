@@ -120,8 +120,11 @@ pub struct Status {
 pub struct RetainedBlocks {
     /// The node ID.
     pub id: String,
-    /// The size of the blocks.
+    /// The size of the blocks that the node would otherwise have deleted, as far as it has counted them.
     pub bytes: u64,
+    /// The partitions in which the node deletes no block, numbered from 0. Empty for a node of version 0.6.0.
+    #[serde(default)]
+    pub partitions: Vec<u16>,
 }
 
 /// The disks of a node.
@@ -263,7 +266,7 @@ pub enum NodeRole {
     Storage,
     /// The node serves clients and stores no data.
     Gateway,
-    /// The node was offline when the layout was created, and stores no data until another layout is applied.
+    /// The node was offline when the layout was created, and has no partitions until another layout is applied.
     Absent,
     /// The node is in no layout.
     None,

@@ -13,6 +13,7 @@ mod nodes;
 pub(crate) mod problem;
 pub(crate) mod protection;
 mod replicas;
+pub(super) mod webhooks;
 
 use std::cmp::Reverse;
 

@@ -252,7 +252,8 @@ pub(super) fn format_forced(forced: &ForcedReport, partitions: usize) -> String 
         )),
     }
     if (forced.doubtful, forced.blocks_doubtful, forced.gone) == (0, 0, 0) {
-        lines.push("Every partition kept a quorum: no acknowledged write is lost.".to_owned());
+        let outcome = "Every partition kept a quorum: no acknowledged write is lost, unless a survivor has lost data.";
+        lines.push(outcome.to_owned());
     }
     lines.join("\n")
 }

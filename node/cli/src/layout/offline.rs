@@ -69,7 +69,7 @@ pub(super) fn returned_nodes(layout: &LayoutReport, options: &str) -> String {
             nodes.join(", ")
         ),
         (nodes, LayoutState::Settled) => format!(
-            "\n\nOnline again after being left out, and storing no data: {}\nNext: trellis layout preview{options}",
+            "\n\nOnline again after being left out, and without partitions: {}\nNext: trellis layout preview{options}",
             nodes.join(", ")
         ),
     }

@@ -309,6 +309,13 @@ impl Apply {
             let applied: Applied = node.post("/v1/layout/apply", &layout::Apply { version, hash }).await?;
             if let Some(preview) = preview.filter(|preview| preview.version == applied.version) {
                 print_effects(&admin, &preview);
+                // The end of the migration is no evidence that the owners have intact copies, or that events were delivered.
+                if preview.nodes.iter().any(|node| node.role.is_none()) {
+                    note(format!(
+                        "keep a removed node running until `trellis status{}` shows that it has handed over all its data",
+                        admin.options()
+                    ));
+                }
             }
             if wait {
                 let output = WaitOutput {
@@ -323,7 +330,7 @@ impl Apply {
                      }| {
                         let outcome = match unreachable.is_empty() {
                             true => "the migration has finished.",
-                            false => "all reachable nodes are in sync.",
+                            false => "all reachable nodes have copied their partitions.",
                         };
                         format!("layout {} was applied, and {outcome}", applied.version)
                     },
@@ -335,7 +342,7 @@ impl Apply {
             }
             admin.print(&applied, |applied| {
                 let migration = match applied.moves {
-                    0 => "No data has to be migrated.".to_owned(),
+                    0 => "No node gets a new partition.".to_owned(),
                     moves => format!("Migrating: {}.", show::format_migration_size(moves, &applied.copies)),
                 };
                 let next_command = format!("trellis layout history{}", admin.options());

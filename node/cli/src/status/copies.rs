@@ -130,12 +130,12 @@ fn scrub_line(since_seconds_ago: Option<u64>) -> String {
     }
 }
 
-/// The amount of missing data, as far as it is known.
+/// The amount of data that is known to be missing. No upper bound is known, because a count omits all later writes.
 fn missing_amount(missing: &Missing) -> String {
-    match (missing.at_least.is_zero(), missing.at_most.is_zero()) {
-        (false, _) => format!(", at least {}", amount(&missing.at_least)),
-        (true, false) => format!(", at most {}", amount(&missing.at_most)),
-        (true, true) => String::new(),
+    if missing.at_least.is_zero() {
+        String::new()
+    } else {
+        format!(", at least {} at the last count", amount(&missing.at_least))
     }
 }
 
@@ -186,7 +186,13 @@ fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
         .map(|object| format!("\n           {}", object.describe(KEY_CHARS)))
         .collect();
     let (objects, hint) = match (objects.is_empty(), lost.more) {
-        (true, 0) => return "\n         no object needs the lost blocks; they will be garbage collected".to_owned(),
+        // A node that does not reply in time names no object.
+        (true, 0) => {
+            return format!(
+                "\n         no affected object was found; keep the disks of failed and removed nodes while this is shown \
+                 (trellis repair lost{options} searches again)"
+            );
+        }
         (_, 0) => (
             objects,
             format!("trellis repair lost{options} lists the affected versions and parts"),
@@ -375,6 +381,20 @@ mod tests {
             isolated_output.contains("cannot reach any other node") && !isolated_output.contains("replace"),
             "{isolated_output}"
         );
+    }
+
+    #[test]
+    fn counts_give_no_upper_bound_and_lost_blocks_no_size() {
+        let nodes = [node("a", "this-node", None), node("b", "connected", None)];
+        let mut offline = missing_entry("away", None, false);
+        offline["missing"]["at_most"] = json!({"rows": 3, "blocks": 1, "bytes": 408_576});
+        let text = output(&nodes, &[offline]);
+        assert!(text.contains("b, 3 partitions: it has not responded"), "{text}");
+        let mut lost = missing_entry("lost", None, false);
+        lost["missing"]["at_least"]["blocks"] = 2.into();
+        let text = output_with(&nodes, &[lost], &json!({"objects": [], "more": 0}));
+        assert!(text.contains("at least 2 blocks at the last count"), "{text}");
+        assert!(text.contains("keep the disks"), "{text}");
     }
 
     #[test]

@@ -27,7 +27,10 @@ fn webhook(status: &WebhookStatus) -> String {
         parts.push(format!("{} lost since the node started", events(status.lost)));
     }
     if status.dropped > 0 {
-        parts.push(format!("{} dropped by an operator", events(status.dropped)));
+        parts.push(format!(
+            "{} dropped by an operator or as corrupt",
+            events(status.dropped)
+        ));
     }
     let failure = match (&status.problem, status.failing_since_ms) {
         (Some(problem), Some(since_ms)) => {

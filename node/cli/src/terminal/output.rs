@@ -152,6 +152,8 @@ pub(crate) fn amount(amount: &Amount) -> String {
         // The amount can be the difference between two replicas that have the same number of rows, but rows of
         // different sizes.
         (true, size) => bytes(size),
+        // No row or block is empty, so the size is unknown, as that of lost blocks is.
+        (false, 0) => counted.join(" and "),
         (false, _) => format!("{} ({})", counted.join(" and "), bytes(amount.bytes)),
     }
 }

@@ -17,11 +17,12 @@ use crate::CliResult;
 ///
 /// The command succeeds once no data migration is in progress and `trellis status` shows the replicas as `in sync`.
 /// It also waits for a node that is not running yet or cannot vote, and for a confirmed join. Warnings do not delay it.
+/// It reads no block, so it does not find corrupt ones, and it does not wait for removed nodes to hand over their data.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   sudo systemctl restart trellis && sudo trellis wait --timeout 15m && echo 'continue with the next node'
-  trellis wait --timeout 12h --json | jq .missing_bytes
+  trellis wait --timeout 12h --json | jq .partitions_below
 
 Exit codes:
   0  all replicas are in sync
@@ -48,7 +49,7 @@ struct WaitOutput {
     seconds: u64,
     /// The number of partitions that have too few replicas which are known to be in sync.
     partitions_below: u64,
-    /// An upper bound on the data that replicas are missing.
+    /// An estimate of the data that replicas are missing, without the writes since the last count.
     missing_bytes: u64,
 }
 

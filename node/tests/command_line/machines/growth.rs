@@ -132,7 +132,7 @@ fn too_few_replicas_are_reported_until_the_operator_chooses_them() {
     spare.wait_until("the status warns", warns);
     assert!(cluster.run("layout preview").contains("rises from 1 to 2"));
     cluster.run("layout config --replication-factor 1");
-    assert!(cluster.run("layout apply").contains("No data has to be migrated"));
+    assert!(cluster.run("layout apply").contains("No node gets a new partition"));
     spare.wait_until("the warning has ended", || !warns());
     assert_eq!(cluster.factors(), [1, 1]);
 }

@@ -107,9 +107,9 @@ export const isUp = (/** @type {Node} */ node) => node.state === "this-node" || 
 /** The name of a node on every page, in the status and in commands. @param {Node | undefined} node @param {string} [id] */
 export const called = (node, id = "") => node?.name || shortId(node?.id ?? id);
 
-/** How much is missing, as far as that is known. @param {Missing} missing */
-export function amount({ at_least: least, at_most: most }) {
+/** How much is known to be missing. A count omits later writes, so it gives no upper bound. @param {Missing} missing */
+export function amount({ at_least: least }) {
   if (least.bytes) return `at least ${bytes(least.bytes)}`;
-  if (least.rows) return `at least ${some(least.rows, "row")}`;
-  return most.bytes ? `at most ${bytes(most.bytes)}` : "";
+  if (least.blocks) return `at least ${some(least.blocks, "block")}`;
+  return least.rows ? `at least ${some(least.rows, "row")}` : "";
 }

@@ -35,7 +35,7 @@ use crate::status::redundancy::writes::write_outage;
 use crate::status::verdict::next_step::Diagnosis;
 use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
 use crate::status::verdict::protection::{self, Protection};
-use crate::status::verdict::{Assessment, Facts, disks};
+use crate::status::verdict::{Assessment, Facts, disks, webhooks};
 use crate::status::{LayoutStatus, NodeDisks, NodeStatus, RetainedBlocks, Status, StorageStatus, storage};
 
 /// The number of objects with lost blocks that a status lists.
@@ -252,6 +252,13 @@ impl AdminContext {
             && votes.readers.contains(&components.name.key);
         let others = self.other_problems(has_quorum, facts.needs_adoption).await;
         facts.problems.extend(others.into_iter().map(Diagnosis::from));
+        // The survey omits this node if it is not in the layout, but it still delivers its events.
+        if !redundancy.conditions.contains_key(&self.coordinator().me())
+            && let Some(queue) = self.store().events()
+        {
+            let problems = webhooks::problems(&status, &status.id, &queue.faults());
+            facts.problems.extend(problems.into_iter().map(Diagnosis::from));
+        }
         status.overall = Assessment::evaluate(&status, facts);
         let warnings = status
             .overall
@@ -292,7 +299,7 @@ pub(super) fn surveyed_status(
         health: health_status(Health::Well(String::new())),
         layout: layout_status(&snapshot.peer.knowledge),
         odd: None,
-        retained: retained_blocks(coordinator, redundancy, &nodes),
+        retained: retained_blocks(coordinator, snapshot, redundancy, &nodes),
         nodes,
         copies,
         storage: storage::UNMEASURED,
@@ -320,15 +327,30 @@ pub(super) fn surveyed_status(
     }
 }
 
-fn retained_blocks(coordinator: &Coordinator, redundancy: &Redundancy, nodes: &[NodeStatus]) -> Vec<RetainedBlocks> {
+fn retained_blocks(
+    coordinator: &Coordinator,
+    snapshot: &LayoutSnapshot,
+    redundancy: &Redundancy,
+    nodes: &[NodeStatus],
+) -> Vec<RetainedBlocks> {
     let retained_on = |node: &NodeStatus| {
-        let bytes = match node_id(node)? {
-            // The survey omits this node if it has been removed from the layout.
-            id if id == coordinator.me() => cluster::retained_bytes(&coordinator.replica)?,
-            id => redundancy.conditions.get(&id)?.condition()?.retained_bytes?,
+        let id = node_id(node)?;
+        // The survey omits this node if it has been removed from the layout.
+        let (bytes, partitions) = if id == coordinator.me() {
+            let replica = &coordinator.replica;
+            (cluster::retained_bytes(replica), cluster::retained_partitions(replica))
+        } else {
+            let condition = redundancy.conditions.get(&id)?.condition()?;
+            (condition.retained_bytes, condition.retained_partitions.clone())
         };
-        let id = node.id.clone();
-        Some(RetainedBlocks { id, bytes })
+        // The partitions of blocks follow those of rows, but a layout gives both the same number.
+        let first = snapshot.newest_layout()?.block_partitions().next()?;
+        let numbers = partitions.iter().map(|partition| partition.0.saturating_sub(first.0));
+        (bytes.is_some() || !partitions.is_empty()).then(|| RetainedBlocks {
+            id: node.id.clone(),
+            bytes: bytes.unwrap_or(0),
+            partitions: numbers.collect(),
+        })
     };
     nodes.iter().filter_map(retained_on).collect()
 }
@@ -354,7 +376,9 @@ pub(super) fn surveyed_facts(
     let witness = snapshot.newest_layout().and_then(Layout::witness);
     for node in &status.nodes {
         if let Some(condition) = node_id(node).and_then(|id| redundancy.conditions.get(&id)?.condition()) {
-            problems.extend(disks::space(status, node, condition).into_iter().map(Diagnosis::from));
+            let space = disks::space(status, node, condition);
+            let webhooks = webhooks::problems(status, &node.id, &condition.webhook_faults);
+            problems.extend(space.into_iter().chain(webhooks).map(Diagnosis::from));
         }
     }
     let unusable: BTreeSet<_> = (redundancy.lacks.iter())

@@ -75,7 +75,7 @@ impl NoRole {
         match self {
             NoRole::New => format!("has no role yet; to assign one, run: {assign}"),
             NoRole::LeftOut => format!(
-                "was left out of the layout while it was offline, and other nodes store its data. Once it is back \
+                "was left out of the layout while it was offline, and other nodes take over its data. Once it is back \
                  and `trellis layout history{options}` shows no migration in progress, restore its role with \
                  `trellis layout apply{options}`"
             ),

@@ -29,7 +29,8 @@ pub struct CopiesStatus {
     pub full_until_ms: Option<u64>,
     /// The age of `full_until_ms`.
     pub full_until_seconds_ago: Option<u64>,
-    /// All blocks older than this age have since been scrubbed. Null until the first scrub finishes.
+    /// On the nodes that replied, all blocks older than this age have since been scrubbed. Null until the first scrub
+    /// finishes.
     pub blocks_read_since_seconds_ago: Option<u64>,
     /// The total number of row and block partitions.
     pub partitions: u64,

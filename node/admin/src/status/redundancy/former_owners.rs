@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use trellis_cluster::{HandoverReport, handover_of};
+use trellis_cluster::{HandoverReply, HandoverReport, query_handover};
 use trellis_spec::quorum::NodeId;
 
 use crate::status::context::AdminContext;
@@ -17,7 +17,7 @@ use crate::status::{LinkState, NodeStatus};
 pub struct FormerOwner {
     /// The node ID.
     pub id: String,
-    /// Whether the node has handed over all its data, so that it can be erased.
+    /// Whether the node has handed over all its data, and delivered all its events, so that it can be erased.
     pub is_empty: bool,
     /// Why the node still has data, and the next step, as a phrase that follows the node's name.
     pub summary: String,
@@ -31,14 +31,14 @@ impl AdminContext {
             if node.state != LinkState::ThisNode && !(is_removed && node.state == LinkState::Connected) {
                 return None;
             }
-            let report = handover_of(self.coordinator(), node_id(node)?).await;
-            let has_last_copies = report
+            let reply = query_handover(self.coordinator(), node_id(node)?).await;
+            let has_last_copies = reply
                 .as_ref()
-                .is_some_and(|report| report.needed + report.unidentified > 0);
+                .is_some_and(|reply| reply.handover.needed + reply.handover.unidentified > 0);
             (is_removed || has_last_copies).then(|| FormerOwner {
                 id: node.id.clone(),
-                is_empty: report.as_ref().is_some_and(HandoverReport::is_complete),
-                summary: summary(report.as_ref(), &nodes),
+                is_empty: reply.as_ref().is_some_and(is_empty),
+                summary: summary(reply.as_ref(), &nodes),
             })
         };
         let queries: Vec<_> = nodes.iter().map(query).collect();
@@ -46,15 +46,37 @@ impl AdminContext {
     }
 }
 
-fn summary(report: Option<&HandoverReport>, nodes: &[NodeStatus]) -> String {
-    let Some(report) = report else {
-        return "does not report whether it has handed over its data: keep its directories \
-                until all replicas are in sync and no data is lost"
-            .to_owned();
+fn is_empty(reply: &HandoverReply) -> bool {
+    reply.handover.is_complete() && reply.undelivered_events == Some(0)
+}
+
+fn summary(reply: Option<&HandoverReply>, nodes: &[NodeStatus]) -> String {
+    let Some(reply) = reply else {
+        return "does not report whether it still has data, so keep it running and do not erase it".to_owned();
     };
-    if report.is_complete() {
+    if is_empty(reply) {
         return "has handed over all its data".to_owned();
     }
+    let mut reasons = reasons(&reply.handover, nodes);
+    match reply.undelivered_events {
+        None if reasons.is_empty() => {
+            return "runs an older version, which does not report everything that it still has: upgrade it, or erase it \
+                    only if, on that node, `trellis status` confirms the handover and `trellis webhook list` shows no events"
+                .to_owned();
+        }
+        None | Some(0) => {}
+        Some(count) => reasons.push(format!(
+            "it has yet to deliver {count} of its events (`trellis webhook list` on that node shows why)"
+        )),
+    }
+    format!(
+        "still has data, so keep it running and do not erase it: {}",
+        reasons.join("; ")
+    )
+}
+
+/// The reasons why a node still has rows or blocks.
+fn reasons(report: &HandoverReport, nodes: &[NodeStatus]) -> Vec<String> {
     let mut reasons = Vec::new();
     if report.needed > 0 {
         reasons.push(format!(
@@ -102,8 +124,39 @@ fn summary(report: Option<&HandoverReport>, nodes: &[NodeStatus]) -> String {
             .iter()
             .map(|error| format!("its last check failed: {error}")),
     );
-    format!(
-        "still has data, so keep it running and do not erase it: {}",
-        reasons.join("; ")
-    )
+    reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn node_is_empty_only_if_it_reports_neither_data_nor_events() {
+        let cases = [
+            (
+                json!({"handover": {}, "undelivered_events": 0}),
+                "has handed over all its data",
+            ),
+            (
+                json!({"handover": {}, "undelivered_events": 5}),
+                "deliver 5 of its events",
+            ),
+            (
+                json!({"handover": {"needed": 1}, "undelivered_events": 0}),
+                "no intact copy",
+            ),
+            (json!({"handover": {}}), "runs an older version"),
+            (json!(null), "does not report whether"),
+        ];
+        for (index, (reply, expected)) in cases.into_iter().enumerate() {
+            let reply: Option<HandoverReply> = serde_json::from_value(reply).unwrap();
+            let summary = summary(reply.as_ref(), &[]);
+            assert!(summary.contains(expected), "{summary}");
+            assert_eq!(summary.contains("handed over"), index == 0, "{summary}");
+            assert_eq!(reply.as_ref().is_some_and(is_empty), index == 0, "{summary}");
+        }
+    }
 }

@@ -16,9 +16,9 @@ use crate::sync::{Mutex, Notify};
 pub(crate) const CACHE_TTL: Duration = Duration::from_secs(5);
 /// How long a load balancer's request waits for a new survey.
 pub(crate) const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(1);
-/// How long a status request waits for a new survey. This is long enough for a survey to finish even if some node does
-/// not respond.
-pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(3);
+/// How long a status request waits for a new survey. It exceeds the sum of the survey's own timeouts, because the previous
+/// survey can be of any age, and so is no evidence for a verdict.
+pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(60);
 
 /// The result of a survey, and the time at which it started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

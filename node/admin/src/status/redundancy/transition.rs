@@ -88,7 +88,7 @@ pub enum Role {
     },
     /// The node serves clients and stores no data.
     Gateway,
-    /// The node was offline when the layout was created. It stores no data until it is back and another layout is
+    /// The node was offline when the layout was created. It has no partitions until it is back and another layout is
     /// applied.
     Absent {
         /// The capacity that the node will have when its role is restored.

@@ -13,6 +13,8 @@ use crate::status::{NodeRole, NodeStatus, RetainedBlocks, Status};
 const FILLING_FREE_PERCENT: u64 = 10;
 /// The growth for which even an empty node needs space.
 const GROWTH_MIN_BYTES: u64 = 1 << 30;
+/// The maximum number of partitions that one problem names.
+const NAMED_PARTITIONS_MAX: usize = 8;
 
 /// The warnings about a storage node that is running out of disk space, or has exceeded its capacity.
 pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -> Vec<Problem> {
@@ -46,14 +48,31 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
 
 /// The warnings about blocks whose space is reclaimed only at an operator's request.
 pub(super) fn retained(status: &Status) -> impl Iterator<Item = Diagnosis> {
-    status.retained.iter().map(|RetainedBlocks { id, bytes }| {
+    status.retained.iter().map(|retained| {
+        let RetainedBlocks { id, bytes, partitions } = retained;
+        let blocks = match bytes {
+            0 => "will retain the blocks of deleted objects".to_owned(),
+            _ => format!("retains {} of blocks", format_bytes(*bytes)),
+        };
         let summary = format!(
-            "{} retains {} of blocks, because a forced layout may have lost their objects",
+            "{} {blocks}{}, because a forced layout may have lost objects there",
             label(status, id),
-            format_bytes(*bytes)
+            in_partitions(partitions)
         );
         Diagnosis::new(ProblemCode::BlocksRetained, summary, NextStep::FreeRetained).on(id)
     })
+}
+
+/// Names the first few of these partitions, as a phrase with a leading space.
+fn in_partitions(partitions: &[u16]) -> String {
+    let named = partitions.iter().take(NAMED_PARTITIONS_MAX).map(u16::to_string);
+    let named = Vec::from_iter(named).join(", ");
+    match partitions.len() {
+        0 => " in some partitions".to_owned(),
+        1 => format!(" in partition {named}"),
+        2..=NAMED_PARTITIONS_MAX => format!(" in partitions {named}"),
+        count => format!(" in partitions {named} and {} more", count - NAMED_PARTITIONS_MAX),
+    }
 }
 
 /// Corrects the problems with the space of a witness. Its capacity does not affect placement, and more nodes would not

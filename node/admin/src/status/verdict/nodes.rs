@@ -135,7 +135,7 @@ fn node_problem(status: &Status, facts: &Facts, node: &NodeStatus) -> Option<Dia
             unreachable("is unreachable", unreachable_step(status, facts))
         }
         (NodeRole::Absent, true, _) => {
-            let summary = summary("was left out of the layout while it was offline, and stores no data");
+            let summary = summary("was left out of the layout while it was offline, and has no partitions");
             let action = "apply a new layout to restore its role";
             Problem::new(ProblemCode::NodeLeftOut, summary, action).into()
         }

@@ -14,7 +14,7 @@ pub struct Problem {
     pub kind: ProblemKind,
     /// The ID of the affected node, if there is exactly one.
     pub node: Option<String>,
-    /// The affected directory, backup, setting or destination, if there is one.
+    /// The affected directory, backup, setting, webhook or destination, if there is one.
     pub subject: Option<String>,
     /// A description of the problem.
     pub summary: String,
@@ -54,7 +54,7 @@ pub enum ProblemKind {
     DiskFull,
     /// A node's replicas are incomplete.
     UnderReplicated,
-    /// A node that was left out of the layout is connected again and stores nothing.
+    /// A node that was left out of the layout is connected again and has no partitions.
     NodeLeftOut,
     /// An entry of the `warnings` field of the status, or a category that this version does not know.
     #[serde(other)]
@@ -132,7 +132,7 @@ codes! {
     ObjectsMissing = "objects-missing", Error, Warning, Local;
     /// So many nodes are revoked that a quorum is impossible.
     QuorumRevoked = "quorum-revoked", Error, Warning, Cluster;
-    /// A node that was left out of the layout is connected again, and stores nothing.
+    /// A node that was left out of the layout is connected again, and has no partitions.
     NodeLeftOut = "node-left-out", Warning, NodeLeftOut, Cluster;
     /// The layout has fewer replicas than desired, although it has the nodes for more.
     TooFewReplicas = "too-few-replicas", Warning, Warning, Cluster;
@@ -142,12 +142,16 @@ codes! {
     DiskFilling = "disk-filling", Warning, Warning, Cluster;
     /// A node stores more than the capacity that it offers.
     CapacityExceeded = "capacity-exceeded", Warning, Warning, Cluster;
-    /// A node keeps blocks that may be the last copies of objects that a forced layout has lost.
+    /// A node deletes no block in some partitions, because a forced layout may have lost objects there.
     BlocksRetained = "blocks-retained", Warning, Warning, Cluster;
     /// A command of a recorded backup has failed, its node has left, or no run has completed within 24 hours of the first one.
     BackupFailing = "backup-failing", Warning, Warning, Cluster;
     /// The last complete run of a recorded backup is older than its maximum age, by default 60 hours.
     BackupOld = "backup-old", Warning, Warning, Cluster;
+    /// The full queue of a webhook has discarded events in the last 24 hours.
+    EventsLost = "events-lost", Warning, Warning, Cluster;
+    /// Deliveries of events to a webhook keep failing.
+    WebhookFailing = "webhook-failing", Warning, Warning, Cluster;
     /// Deliveries to a destination of notifications keep failing.
     NotificationFailing = "notification-failing", Warning, Warning, Cluster;
     /// Every user of a provider can assume an operator role, or a role that is mapped to a group.

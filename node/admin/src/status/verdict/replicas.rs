@@ -105,7 +105,7 @@ fn repair_progress(status: &Status, id: &str) -> String {
     let sizes = (replicas.filter(|replica| is_affected(replica))).map(|replica| replica.missing.at_least.bytes);
     let size = match sizes.fold(0, u64::saturating_add) {
         0 => String::new(),
-        bytes => format!(", with at least {} left to copy", binary_size(bytes)),
+        bytes => format!(", with at least {} left to copy at the last count", binary_size(bytes)),
     };
     let total = status.layout.partitions;
     format!("is not in sync for {partitions} of {total} partitions: it is repairing its replicas{size}")

@@ -111,8 +111,7 @@ fn repair_is_one_problem_that_includes_the_partitions_behind_it() {
     for replica in &mut status.copies.below[1].replicas {
         replica.missing.at_least.bytes = 1024;
     }
-    let expected =
-        "node b is not in sync for 1 of 1 partitions: it is repairing its replicas, with at least 3.0 KiB left to copy";
+    let expected = "node b is not in sync for 1 of 1 partitions: it is repairing its replicas, with at least 3.0 KiB left to copy at the last count";
     assert_eq!(assess(&status), (Verdict::Degraded, vec![expected.to_owned()]));
 }
 
@@ -264,6 +263,34 @@ fn retained_blocks_are_a_warning_that_names_their_size_and_the_command() {
     assert_eq!((problem.code.name(), &problem.node), ("blocks-retained", &Some(id)));
     assert!(problem.summary.contains("retains 3MB"), "{problem:?}");
     assert!(problem.action.contains("trellis repair free-retained --yes-lose-data"));
+}
+
+#[test]
+fn retaining_partitions_are_named_before_they_have_an_unused_block() {
+    let summary = |partitions: Vec<u16>| {
+        let mut status = healthy();
+        status.retained = serde_json::from_value(json!([{"id": "b", "bytes": 0, "partitions": partitions}])).unwrap();
+        Assessment::evaluate(&status, Facts::default())
+            .problems
+            .remove(0)
+            .summary
+    };
+    assert!(summary(vec![3]).contains("will retain the blocks of deleted objects in partition 3,"));
+    assert!(summary((0..10).collect()).contains("in partitions 0, 1, 2, 3, 4, 5, 6, 7 and 2 more,"));
+}
+
+#[test]
+fn each_fault_of_a_webhook_is_a_problem() {
+    let faults = json!([{"name": "index", "has_lost_events": true}, {"name": "audit", "keeps_failing": true}]);
+    let faults: Vec<_> = serde_json::from_value(faults).unwrap();
+    let problems = webhooks::problems(&healthy(), "b", &faults);
+    let described = problems
+        .iter()
+        .map(|problem| (problem.code.name(), problem.subject.as_deref()));
+    assert_eq!(
+        Vec::from_iter(described),
+        [("events-lost", Some("index")), ("webhook-failing", Some("audit"))]
+    );
 }
 
 #[test]

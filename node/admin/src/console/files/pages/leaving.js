@@ -36,7 +36,7 @@ function nextStep(node, layout, status) {
   }
   if (!isUp(node)) {
     return {
-      text: "was removed, and is offline. You can forget it. Keep its disks until all replicas are in sync and no data is lost.",
+      text: "was removed, and is offline. You can forget it. Keep its disks unless it had handed over all its data.",
       isSafe: true,
     };
   }

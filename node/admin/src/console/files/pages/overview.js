@@ -77,7 +77,7 @@ function Backups({ status: { backups, nodes } }) {
             <p class="figure">${complete === null ? "Never" : age(complete)}</p>
             ${destination && html`<p class="hint"><code>${destination}</code>${node && `, written by node ${nodeName(node)}`}</p>`}
             <p class="hint">
-              ${complete !== null && `Contains the data written before ${date(complete)}. `}
+              ${complete !== null && `The last complete run started on ${date(complete)}. `}
               Last check: ${checked === null ? "never" : age(checked)}.
             </p>
             ${errors.map(
@@ -169,7 +169,7 @@ function Replication({ status: { copies, layout, shares } }) {
     <${Meter} label="Replicas in sync" used=${done} of=${of} isGood=${true} />
     <p class="hint">
       ${isMissing ? "For the worst-affected partition." : isVerifying ? "No data is known to be missing." : scope}
-      ${isMissing && amount(copies.missing) && ` Missing: ${amount(copies.missing)}.`}
+      ${isMissing && amount(copies.missing) && ` Missing at the last count: ${amount(copies.missing)}.`}
       ${copies.seconds_left ? ` About ${duration(copies.seconds_left)} left.` : ""}
     </p>
   </section>`;

@@ -79,7 +79,7 @@ function Start({ old, layout, reload }) {
       command
         ? html`<p>Install Trellis on the new machine and run this command there. This page continues once the node has joined.</p>
             <${Command} command=${command} />
-            <p class="hint">The invitation expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel.</p>`
+            <p class="hint">The invitation expires after 24 hours. Anyone who has it can join the cluster, so send it over a secure channel. A machine that joins can read and delete everything.</p>`
         : html`<button type="button" class="primary" disabled=${isBusy} onClick=${() => act(create)}>Create join command</button>`
     }
     ${layout.nodes.filter(isSpare).map(
@@ -109,8 +109,9 @@ function Forget({ old, handover, reload }) {
     return html`<p class="notice warning">Keep the old node running until it reports that it has handed over all its data.</p>`;
   }
   return html`<section class="card">
-    <p>All data has been copied. ${isUp(old) ? "Stop the old node, then remove it" : "Remove the old node"} from the list of nodes.</p>
+    <p>The migration has finished. ${isUp(old) ? "Stop the old node, then remove it" : "Remove the old node"} from the list of nodes.</p>
     ${old.no_role === "kept" && html`<p class="notice warning">Keep its disks: they may hold data that was lost when a layout was forced.</p>`}
+    ${!handover && old.no_role !== "kept" && html`<p>Keep its disks unless it had handed over all its data.</p>`}
     <button type="button" class="primary" disabled=${isBusy || isUp(old)} onClick=${() => act(forget)}>Forget node</button>
     <${Problem} error=${error} />
   </section>`;

@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{HandoverReport, Limits, handover_of};
+use trellis_cluster::{HandoverReport, Limits, handover_of, query_handover};
 use trellis_env::tags::table::{HEADS, INLINE_BODIES};
+use trellis_link::PeerId;
 use trellis_s3api::error::StoreError;
 use trellis_storage::BlockName;
 
@@ -82,6 +83,36 @@ fn ordinary_replacement_empties_the_node_with_little_traffic() {
         let moved = u64::from(OBJECTS) * (INLINE_MAX_BYTES + SMALL.len()) as u64;
         let traffic = cluster.exchanged_bytes(0) - before;
         assert!(traffic < moved / 25, "{traffic} bytes for {moved}");
+    });
+}
+
+#[test]
+fn node_that_has_not_learned_of_its_removal_has_not_handed_over_its_data() {
+    Simulation::run(13, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.put(0, "object", &large(1)).await.unwrap();
+        simulation.sleep(MINUTE).await;
+        let keys = [0, 1, 2, 3].map(|node| PeerId(cluster.nodes[node].member.key));
+        for other in &keys[1..] {
+            cluster.world.network.cut(keys[0], *other);
+            cluster.world.network.cut(*other, keys[0]);
+        }
+        cluster.elect_members(1, &[2, 3, 4]).await;
+        simulation.sleep(MINUTE).await;
+        cluster.world.network.heal();
+        let observer = &cluster.nodes[1].coordinator;
+        let mut has_replied_unaware = false;
+        loop {
+            if let Some(reply) = query_handover(observer, cluster.nodes[0].member.id).await {
+                has_replied_unaware |= reply.layout != Some(observer.layouts().now().newest());
+                if reply.handover.is_complete() {
+                    break;
+                }
+            }
+            simulation.sleep(Duration::from_millis(10)).await;
+        }
+        assert!(has_replied_unaware);
+        cluster.assert_handed_over().await;
     });
 }
 

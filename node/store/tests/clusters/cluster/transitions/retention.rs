@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use trellis_cluster::{ElectionResult, elect, force, free_retained, retained_bytes};
+use trellis_admin::{ProblemCode, simulated_status};
+use trellis_cluster::{ElectionResult, elect, force, free_retained, retained_bytes, retained_partitions};
 use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES, CLEARED_PARTITIONS, RETAINED_BLOCKS};
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::store::ObjectStore;
@@ -73,6 +74,7 @@ impl Cluster {
         let counted = retained_bytes(&self.nodes[0].coordinator.replica);
         assert_eq!(free_retained(&self.nodes[0].coordinator).await.ok(), counted);
         assert_eq!(self.retained_objects(), None);
+        assert_eq!(retained_partitions(&self.nodes[0].coordinator.replica), []);
         self.restart(0, self.nodes[0].durable.rows.clone());
         simulation.sleep(COLLECTION_TIME).await;
         assert_eq!(self.blocks_on(0), []);
@@ -117,6 +119,45 @@ fn retained_block_outlasts_its_lost_row_even_if_the_node_owns_the_partition_agai
         simulation.sleep(COLLECTION_TIME).await;
         assert_eq!(pulled(), pulled_before);
         cluster.assert_freed_by_command(&simulation).await;
+    });
+}
+
+#[test]
+fn status_names_the_retaining_partitions_before_any_block_is_unused() {
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::with_collectors(&simulation, 5).await;
+        // Node 0 leaves, and becomes an owner again without having finished its handover.
+        cluster.nodes[3].process.crash();
+        for owners in [[2, 3, 4], [1, 2, 3]] {
+            cluster.elect_owners(1, &owners).await;
+            cluster.await_transition(&simulation, 1).await;
+        }
+        simulation.sleep(MINUTE).await;
+        OWNERS.iter().for_each(|node| cluster.nodes[*node].process.crash());
+        simulation.sleep(MINUTE).await;
+        let forced = cluster.forced_layout(4, 1, &OWNERS, &[1]);
+        let observer = &cluster.nodes[4].coordinator;
+        assert_eq!(force(observer, &forced).await.unwrap(), ElectionResult::Won);
+        simulation.sleep(COLLECTION_TIME).await;
+        let warning = async || {
+            let mut problems = simulated_status(observer, &[]).await.unwrap().assessment.problems;
+            problems.retain(|problem| problem.code == ProblemCode::BlocksRetained);
+            assert_eq!(problems.len(), 1, "{problems:?}");
+            problems.remove(0).summary
+        };
+        assert_eq!(cluster.retained_objects(), None);
+        // Only the partition of the block was not empty, and so was not handed over.
+        let early = warning().await;
+        assert!(
+            early.contains("will retain the blocks of deleted objects in partition 6,"),
+            "{early}"
+        );
+
+        cluster.delete(0, "original").await.unwrap();
+        simulation.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.retained_objects(), Some(1));
+        let late = warning().await;
+        assert!(late.contains("of blocks in partition 6,"), "{late}");
     });
 }
 
