@@ -136,17 +136,26 @@ pub struct Dated<Id, Period> {
     pub period: Period,
     /// Whether its run could read everything.
     pub is_complete: bool,
+    /// Whether it uses a file that is known to be missing or corrupt.
+    pub is_damaged: bool,
 }
 
 /// The snapshots that a rule for `count` periods keeps. `snapshots` are in the order of their runs.
 ///
 /// The rule keeps the last snapshot of each of the last periods that have one and, while there are fewer than `count`, also
-/// the oldest snapshot. It selects among all snapshots and again among the complete ones, so that an incomplete one
-/// displaces none of those.
+/// the oldest snapshot. It selects three times: among all snapshots, among the complete ones, and among the undamaged
+/// complete ones, so that no snapshot displaces a better one. The second selection is needed because snapshots share files:
+/// one bad sector can damage all complete snapshots, which failed runs would then displace.
 pub fn retained<R: Rules, Id: Copy + Ord, Period: Ord>(snapshots: &[Dated<Id, Period>], count: usize) -> BTreeSet<Id> {
     let mut kept = BTreeSet::new();
-    for admits_incomplete in [true, R::has_flaw(Flaw::IncompleteBackupDisplaces)] {
-        let is_candidate = |snapshot: &&Dated<Id, Period>| snapshot.is_complete || admits_incomplete;
+    for (admits_incomplete, admits_damaged) in [
+        (true, true),
+        (R::has_flaw(Flaw::IncompleteBackupDisplaces), true),
+        (false, R::has_flaw(Flaw::DamagedBackupDisplaces)),
+    ] {
+        let is_candidate = |snapshot: &&Dated<Id, Period>| {
+            (snapshot.is_complete || admits_incomplete) && (!snapshot.is_damaged || admits_damaged)
+        };
         let mut periods = BTreeSet::new();
         for snapshot in snapshots.iter().rev().filter(is_candidate) {
             if periods.len() < count && periods.insert(&snapshot.period) {

@@ -54,10 +54,11 @@ def check_failures_are_recorded(cluster: Cluster) -> None:
     backup(cluster, "prune ./disk --keep-daily 1", status=1)
     backup(cluster, "check ./disk", status=1)
     assert sorted(backup_problems(cluster)) == [
-        f"the last {task} of backup nightly failed" for task in ("check", "prune")
+        "backup nightly is damaged, and its newest snapshot is not known to be intact",
+        "the last prune of backup nightly failed",
     ]
     backup(cluster, "create cluster ./disk")
-    (advice,) = backup(cluster, "check ./disk", status=1)["notes"]
+    (advice,) = backup(cluster, "check ./disk --read-data 100", status=1)["notes"]
     assert advice.startswith("the newest snapshot does not use the damaged files"), advice
     assert backup_problems(cluster) == ["the last prune of backup nightly failed"]
     assert cluster.json("status")["backups"][0]["old_damage"]

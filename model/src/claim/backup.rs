@@ -8,15 +8,16 @@ use super::decisions::{mutant, size};
 use crate::worlds::decisions::Topic;
 
 pub(super) fn claim() -> Claim {
-    let retention = size(Topic::Retention, "TBP", 8_871);
+    let retention = size(Topic::Retention, "TBP", 55_685);
     let retention_mutant = |flaw| mutant(flaw, Topic::Retention, "TBP");
     let size = |script, states| size(Topic::Backup, script, states);
     let mutant = |flaw, script| mutant(flaw, Topic::Backup, script);
     Claim {
         name: "backup",
         sentence: "Every snapshot in a backup repository has all its files, and the newest one is never removed, even if \
-                   backups and prunes run concurrently, pause or crash. A retention rule keeps the last snapshot and the \
-                   last complete one of each of its periods, and the first snapshot until it has its number of periods.",
+                   backups and prunes run concurrently, pause or crash. A retention rule keeps the last snapshot, the \
+                   last complete one and the last undamaged complete one of each of its periods, and the first snapshot \
+                   until it has its number of periods.",
         source: "own",
         sizes: vec![
             size("BNP", 3_267),
@@ -38,6 +39,7 @@ pub(super) fn claim() -> Claim {
             mutant(Flaw::UnreadableBackupIgnored, "BU"),
             retention_mutant(Flaw::OldestBackupPruned),
             retention_mutant(Flaw::IncompleteBackupDisplaces),
+            retention_mutant(Flaw::DamagedBackupDisplaces),
         ],
     }
 }

@@ -1,6 +1,7 @@
 //! The snapshots that the prunes of a backup keep ([`trellis_spec::backup::retained`]).
 //!
-//! `T` advances the day, `B` adds complete and incomplete snapshots, and `P` prunes with a rule for three days.
+//! `T` advances the day, `B` adds intact, damaged and incomplete snapshots, and `P` prunes with a rule for three days.
+//! A snapshot is damaged from the start, because a prune cannot distinguish that from later damage.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use super::{Action, Findings, System};
 use crate::worlds::rules::MutantRules;
 
 const KEEPS_FIRST: &str = "the first snapshot stays until the rule has its number of days";
-const KEEPS_RECENT: &str = "the last snapshot of each recent day stays, and so does the last complete one";
+const KEEPS_RECENT: &str = "the last snapshot of each recent day stays, and so do the last complete and intact ones";
 const FIRST_DELETED: &str = "the first snapshot is deleted";
 
 const KEPT_DAYS: usize = 3;
@@ -25,6 +26,11 @@ pub(super) struct History {
     remaining: BTreeSet<usize>,
 }
 
+/// A higher value is a better snapshot: incomplete, complete but damaged, or intact.
+fn quality(snapshot: &Dated<usize, u8>) -> u8 {
+    u8::from(snapshot.is_complete) + u8::from(snapshot.is_complete && !snapshot.is_damaged)
+}
+
 impl History {
     /// The number of days that have had such a snapshot.
     fn days(&self, condition: impl Fn(&Dated<usize, u8>) -> bool) -> usize {
@@ -32,10 +38,9 @@ impl History {
         BTreeSet::from_iter(snapshots.map(|snapshot| snapshot.period)).len()
     }
 
-    /// Whether a snapshot is the last one of a recent day. A complete snapshot competes only with complete ones.
+    /// Whether a snapshot is the last one of a recent day. It competes only with those that are at least as good.
     fn is_recent(&self, snapshot: &Dated<usize, u8>) -> bool {
-        let is_rival =
-            |other: &Dated<usize, u8>| other.id > snapshot.id && (other.is_complete || !snapshot.is_complete);
+        let is_rival = |other: &Dated<usize, u8>| other.id > snapshot.id && quality(other) >= quality(snapshot);
         let is_replaced = self.days(|other| is_rival(other) && other.period == snapshot.period) > 0;
         !is_replaced && self.days(is_rival) < KEPT_DAYS
     }
@@ -56,7 +61,7 @@ impl System for History {
     fn role(letter: char) -> (&'static str, usize) {
         match letter {
             'T' => ("clock", 1),
-            'B' => ("backup", 2),
+            'B' => ("backup", 3),
             _ => ("prune", 1),
         }
     }
@@ -72,10 +77,15 @@ impl System for History {
                 self.written.push(Dated {
                     id,
                     period: self.day,
-                    is_complete: choice == 0,
+                    is_complete: choice != 1,
+                    is_damaged: choice == 2,
                 });
                 self.remaining.insert(id);
-                ["write a complete snapshot", "write an incomplete snapshot"][choice]
+                [
+                    "write an intact snapshot",
+                    "write an incomplete snapshot",
+                    "write a damaged snapshot",
+                ][choice]
             }
             'P' => {
                 let listed = Vec::from_iter(self.remaining.iter().map(|id| self.written[*id]));

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 use trellis_env::{Env, units};
 use trellis_mirror::Location;
-use trellis_mirror::backup::{CheckReport, Configuration, Source};
+use trellis_mirror::backup::{CheckReport, Configuration, Damage, Source};
 
 use super::record::{Run, TaskResult, destination_of};
 use super::repository::RepositoryArgs;
@@ -21,8 +21,8 @@ use crate::terminal::output::{bytes, print};
 /// source, a snapshot of all buckets also has the access keys, policies and permissions. Only changes are copied, and an
 /// interrupted run continues at the next start.
 ///
-/// With --record, the run first reads a thirtieth of the repository, and copies damaged objects again. Damage does not change
-/// the exit code.
+/// With --record, the run first reads a thirtieth of the repository. If it finds new damage, it also reads the newest snapshot,
+/// up to --check-limit, and copies the damaged objects again. Damage does not change the exit code.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -79,13 +79,16 @@ impl Create {
         let run = self
             .record
             .start(&self.source, destination_of(&self.repository.address));
-        let report = block_on(self.create(&run)).and_then(|mut outcome| {
+        let earlier = run.recorded_damage();
+        let report = block_on(self.create(&run, earlier)).and_then(|(mut outcome, subject)| {
             match &outcome.check {
-                Some(CheckOutcome::Report(report)) => run.record_check(&TaskResult::of_check(report)),
+                Some(CheckOutcome::Report(report)) => run.record_check(&TaskResult::Checked(report)),
                 Some(CheckOutcome::Error { error }) => run.record_check(&TaskResult::Failed(error.clone())),
                 None => {}
             }
-            print(self.transfer.json, &outcome, || format_outcome(&outcome))?;
+            print(self.transfer.json, &outcome, || {
+                format_outcome(&outcome, subject, earlier)
+            })?;
             // The record requires that the run has accounted for every bucket.
             outcome.report.buckets.extend_from_slice(&self.exclude);
             Ok(outcome.report)
@@ -93,7 +96,8 @@ impl Create {
         run.finish(report)
     }
 
-    async fn create(&self, run: &Run<'_>) -> Result<Outcome, Failure> {
+    /// Returns the outcome, and the noun for what the run can vouch for.
+    async fn create(&self, run: &Run<'_>, earlier: Damage) -> Result<(Outcome, &'static str), Failure> {
         let profile = local::load_profile(&self.source.profile)?;
         let mut source = Source {
             recording: run.recording(&profile),
@@ -114,39 +118,47 @@ impl Create {
                 "cannot export the access keys, policies and permissions: {error}"
             ));
         }
+        if source.bucket.is_none() && source.known_buckets.is_empty() {
+            source.known_buckets = run.remote_buckets().await;
+        }
         let work = async {
-            let sample = match source.recording {
-                Some(_) => Some(backup.check_sample(self.check_limit).await),
-                None => None,
-            };
-            (sample, backup.create(&source).await)
+            if source.recording.is_none() {
+                return (None, backup.create(&source).await);
+            }
+            let (sample, snapshot) = backup.check_and_create(&source, self.check_limit, earlier).await;
+            (Some(sample), snapshot)
         };
         let (sample, snapshot) = self
             .transfer
             .supervise(work, &|| backup.progress(), &|| backup.interrupt())
             .await?;
-        // A snapshot uses no file that the check has reported, but an incomplete one may lack the damaged objects.
-        let is_complete = snapshot.as_ref().is_some_and(|snapshot| snapshot.failures == 0);
         let check = sample.and_then(|sample| match sample {
-            Ok(mut report) => {
-                report.newest_is_whole |= is_complete;
-                Some(CheckOutcome::Report(report))
-            }
+            Ok(report) => Some(CheckOutcome::Report(report)),
             // The check has ended for the same reason as the run, such as an interruption.
             Err(_) if snapshot.is_none() => None,
             Err(error) => Some(CheckOutcome::Error {
                 error: error.to_string(),
             }),
         });
-        Ok(Outcome {
-            snapshot,
-            check,
-            report: backup.report(),
-        })
+        let report = backup.report();
+        // Only a node of the source knows the buckets that ListBuckets hides.
+        let subject = if report.complete && source.bucket.is_none() && source.known_buckets.is_empty() {
+            "backup of the buckets that the profile's key can list"
+        } else {
+            "backup"
+        };
+        Ok((
+            Outcome {
+                snapshot,
+                check,
+                report,
+            },
+            subject,
+        ))
     }
 }
 
-fn format_outcome(outcome: &Outcome) -> String {
+fn format_outcome(outcome: &Outcome, subject: &str, earlier: Damage) -> String {
     let heading = match &outcome.snapshot {
         Some(snapshot) => format!(
             "Snapshot {} holds {}, and added {} to the repository.",
@@ -156,12 +168,20 @@ fn format_outcome(outcome: &Outcome) -> String {
         ),
         None => "No snapshot was created.".to_owned(),
     };
-    let mut lines = outcome.check.as_ref().map(format_check).unwrap_or_default();
-    lines.extend([heading, format_report(&outcome.report, "backup")]);
+    let mut lines = Vec::from_iter(outcome.check.iter().flat_map(|check| format_check(check, earlier)));
+    lines.push(heading);
+    let counts = &outcome.report.counts;
+    let has_reused = outcome.snapshot.is_some() && counts.unchanged + counts.updated > 0;
+    let is_verified = matches!(&outcome.check, Some(CheckOutcome::Report(report)) if report.newest_is_whole);
+    if has_reused && !is_verified {
+        let limit = "It shares data with earlier runs, which `trellis backup check --read-data 100` verifies.";
+        lines.push(limit.to_owned());
+    }
+    lines.push(format_report(&outcome.report, subject));
     lines.join("\n")
 }
 
-fn format_check(check: &CheckOutcome) -> Vec<String> {
+fn format_check(check: &CheckOutcome, earlier: Damage) -> Vec<String> {
     let report = match check {
         CheckOutcome::Report(report) => report,
         CheckOutcome::Error { error } => return vec![format!("Warning: cannot check the repository: {error}")],
@@ -171,14 +191,23 @@ fn format_check(check: &CheckOutcome) -> Vec<String> {
         bytes(report.bytes_read)
     )];
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
-    if let Some(damage) = report.damage() {
-        let state = match report.newest_is_whole {
-            true => "Note: the newest snapshot is intact, but earlier ones are damaged",
-            false => "Warning: the repository is damaged",
-        };
+    let damage = report.damage();
+    if report.is_newest_in_doubt(earlier) {
+        let cause = damage.map_or_else(
+            || ", according to an earlier check".to_owned(),
+            |damage| format!(": {damage}"),
+        );
         lines.push(format!(
-            "{state}: {damage}. Check its disk; `trellis backup check` lists the affected snapshots."
+            "Warning: the repository is damaged{cause}. The newest snapshot may be affected. Check the disk, and run `trellis \
+             backup check --read-data 100`."
         ));
+    } else if let Some(damage) = damage {
+        lines.push(format!(
+            "Note: older snapshots are damaged: {damage}. Check the disk; `trellis backup snapshots` shows which are affected."
+        ));
+        if report.newest_is_whole {
+            lines.push("The newest snapshot has only data that this run has verified or copied.".to_owned());
+        }
     }
     lines
 }

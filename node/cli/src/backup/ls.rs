@@ -13,7 +13,8 @@ use crate::terminal::output::{bytes, note, utc_time};
 
 /// List the objects in a snapshot, or in all snapshots, with their modification times and sizes.
 ///
-/// The exit code is 1 if no object has the prefix or the name, or if a part of the repository is unreadable.
+/// The command reads only the catalogue, and not the objects' data. The exit code is 1 if no object has the prefix or the name,
+/// or if a part of the catalogue is unreadable.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

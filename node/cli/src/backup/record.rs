@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trellis_admin::{BackupReport, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
 use trellis_env::Env;
-use trellis_mirror::backup::{Address, CheckReport, Recording};
+use trellis_mirror::backup::{Address, CheckReport, Damage, Recording};
 use trellis_mirror::{Location, Profile, Report, send_signed};
 
 use super::destinations::Records;
@@ -17,6 +17,9 @@ use crate::joining::service::resolve;
 use crate::mirror::{Failure, block_on, require_complete};
 use crate::terminal::admin::{AdminArgs, seconds};
 use crate::terminal::output::note;
+
+/// The start of the note for damage after which a check has found the newest snapshot intact.
+const OLD_DAMAGE: &str = "older snapshots are damaged";
 
 /// The options that record a run.
 #[derive(Debug, Args)]
@@ -42,26 +45,62 @@ fn parse_max_age(text: &str) -> Result<u64, String> {
     NewRun::check_max_age(seconds(text)?)
 }
 
-/// The result of a command on a repository, as the status reports it.
-pub(super) enum TaskResult {
+/// The result of a command on a repository.
+pub(super) enum TaskResult<'a> {
     Succeeded,
-    /// A check has found this damage, which does not affect the newest snapshot. It is a note, and not a warning.
-    OldDamage(String),
-    /// The command has failed for this reason, or a check has found that the newest snapshot is damaged.
+    /// The command has failed for this reason.
     Failed(String),
+    /// A check has run to its end.
+    Checked(&'a CheckReport),
 }
 
-impl TaskResult {
-    /// The result of a check that has run to its end.
-    pub(super) fn of_check(report: &CheckReport) -> TaskResult {
-        match report.damage() {
-            None => TaskResult::Succeeded,
-            Some(damage) if report.newest_is_whole => {
-                TaskResult::OldDamage(format!("only older snapshots are damaged: {damage}"))
-            }
-            Some(damage) => TaskResult::Failed(damage),
+impl TaskResult<'_> {
+    pub(super) fn has_problem(&self) -> bool {
+        match self {
+            TaskResult::Succeeded => false,
+            TaskResult::Failed(_) => true,
+            TaskResult::Checked(report) => !report.problems.is_empty(),
         }
     }
+
+    /// The request that records the result. A warning of `earlier` damage stays until the newest snapshot is found intact.
+    fn request(&self, task: MaintenanceTask, earlier: Damage) -> Value {
+        let warning = BackupReport::DAMAGE;
+        let (succeeded, detail) = match self {
+            TaskResult::Succeeded => (true, None),
+            TaskResult::Failed(cause) if task == MaintenanceTask::Check && earlier == Damage::Recent => {
+                (false, Some(format!("{warning}, and cannot be checked: {cause}")))
+            }
+            TaskResult::Failed(cause) => (false, Some(cause.clone())),
+            TaskResult::Checked(report) if report.is_newest_in_doubt(earlier) => {
+                let cause = match report.damage() {
+                    // The first run may still be in progress.
+                    Some(problem) if report.snapshots == 0 && earlier != Damage::Recent => problem,
+                    Some(damage) => format!("{warning}: {damage}"),
+                    None => format!("{warning}, according to an earlier check"),
+                };
+                (false, Some(cause))
+            }
+            TaskResult::Checked(report) => (true, report.damage().map(|damage| format!("{OLD_DAMAGE}: {damage}"))),
+        };
+        json!({ "task": task, "succeeded": succeeded, "detail": detail })
+    }
+}
+
+/// The damage that the checks of the backup with this name have recorded.
+fn recorded_damage(records: &[BackupReport], name: &str) -> Damage {
+    let damage = |record: &BackupReport| {
+        // 0.6.0 wrote another note, and did so without reading the newest snapshot.
+        let has_note = record.detail.as_ref().is_some_and(|note| note.starts_with(OLD_DAMAGE));
+        if record.reports_damage() && record.failed_task().is_some_and(|(backup, _)| backup == name) {
+            Damage::Recent
+        } else if has_note && record.name == name {
+            Damage::Old
+        } else {
+            Damage::None
+        }
+    };
+    records.iter().map(damage).max().unwrap_or_default()
 }
 
 /// The destination that the record of a repository has. A directory need not exist.
@@ -84,7 +123,7 @@ pub(super) async fn record_maintenance(
     recording: Recording,
     address: &Address,
     task: MaintenanceTask,
-    result: &TaskResult,
+    result: &TaskResult<'_>,
 ) -> CliResult {
     let name = check_backup_name(&recording.name)?;
     let is_same_cluster = match recording.admin_url {
@@ -117,15 +156,19 @@ pub(super) async fn record_maintenance(
 }
 
 /// Records a failure for this node's backups to a repository that has no snapshot left to name its record.
-pub(super) async fn record_by_destination(address: &Address, task: MaintenanceTask, cause: &str) -> CliResult {
+pub(super) async fn record_by_destination(
+    address: &Address,
+    task: MaintenanceTask,
+    result: &TaskResult<'_>,
+) -> CliResult {
     // A repository need not belong to a node.
     let Ok(mut node) = local::connect().await else {
         return Ok(());
     };
     let records = Records::read(&mut node).await?;
     let destination = destination_of(address);
-    let body = json!({ "task": task, "succeeded": false, "detail": cause });
     for record in records.own().filter(|record| record.writes_to(&destination)) {
+        let body = result.request(task, recorded_damage(&records.backups, &record.name));
         let () = node
             .post(&format!("/v1/backups/{}/maintenance", record.name), &body)
             .await?;
@@ -152,8 +195,32 @@ pub(crate) struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// The damage that earlier checks have recorded. If that is unknown, the check reads less, which ends no warning.
+    pub(super) fn recorded_damage(&self) -> Damage {
+        let Some(Ok(record)) = &self.record else {
+            return Damage::None;
+        };
+        let records = block_on(
+            self.arguments
+                .call::<Vec<BackupReport>>(self.source, "/v1/backups", None),
+        );
+        recorded_damage(&records.unwrap_or_default(), &record.name)
+    }
+
+    /// The buckets that the port of `--admin-url` reports. Without a response, the run is not recorded as complete either.
+    pub(super) async fn remote_buckets(&self) -> Vec<String> {
+        if self.arguments.admin_url.is_none() {
+            return Vec::new();
+        }
+        let buckets = self
+            .arguments
+            .call::<Vec<BucketSummary>>(self.source, "/v1/buckets", None);
+        let buckets = buckets.await.unwrap_or_default();
+        buckets.into_iter().map(|bucket| bucket.name).collect()
+    }
+
     /// Records the result of the check that is part of the run.
-    pub(super) fn record_check(&self, result: &TaskResult) {
+    pub(super) fn record_check(&self, result: &TaskResult<'_>) {
         if let Err(error) = self.record_result(MaintenanceTask::Check, result) {
             note(format!(
                 "warning: `trellis status` will not report the result of the check: {error}"
@@ -208,7 +275,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn record_result(&self, task: MaintenanceTask, result: &TaskResult) -> CliResult {
+    fn record_result(&self, task: MaintenanceTask, result: &TaskResult<'_>) -> CliResult {
         let (Some(stem), Some(record)) = (&self.arguments.record, &self.record) else {
             return Ok(());
         };
@@ -276,15 +343,12 @@ impl RecordArgs {
         source: &Location,
         name: &str,
         task: MaintenanceTask,
-        result: &TaskResult,
+        result: &TaskResult<'_>,
     ) -> CliResult {
         let route = format!("/v1/backups/{name}/maintenance");
-        let succeeded = !matches!(result, TaskResult::Failed(_));
-        let detail = match result {
-            TaskResult::OldDamage(detail) | TaskResult::Failed(detail) => Some(detail),
-            TaskResult::Succeeded => None,
-        };
-        let body = json!({ "task": task, "succeeded": succeeded, "detail": detail });
+        // Another check can have found damage since this command started.
+        let records: Vec<BackupReport> = self.call(source, "/v1/backups", None).await?;
+        let body = result.request(task, recorded_damage(&records, name));
         self.call(source, &route, Some(body)).await
     }
 

@@ -1,5 +1,6 @@
 //! The commands that need only a repository: `trellis backup snapshots`, `check` and `prune`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::pin::pin;
 
@@ -7,7 +8,7 @@ use clap::{Args, value_parser};
 use trellis_admin::MaintenanceTask;
 use trellis_env::Env;
 use trellis_mirror::backup::{
-    Address, Backup, CheckReport, Destination, Key, PruneReport, Repository, Retention, Summary,
+    Address, Backup, CheckReport, Destination, Key, PruneReport, Repository, Retention, RunId, Summary,
 };
 use trellis_mirror::{Options, Profile};
 
@@ -58,7 +59,7 @@ impl RepositoryArgs {
     }
 
     /// Records the result of a prune or a check, if the backups are recorded.
-    fn record(&self, task: MaintenanceTask, result: &TaskResult) {
+    fn record(&self, task: MaintenanceTask, result: &TaskResult<'_>) {
         let recorded = block_on(async {
             let options = Options {
                 retries: RECORD_RETRIES,
@@ -69,13 +70,13 @@ impl RepositoryArgs {
             let Ok(repository) = Repository::open(destination, Key::read(&self.key_file())?).await else {
                 return Ok(());
             };
-            match (repository.recording().await?, result) {
-                (Some(recording), _) => record_maintenance(recording, &self.address, task, result).await,
-                (None, TaskResult::Failed(cause)) => record_by_destination(&self.address, task, cause).await,
-                (None, TaskResult::Succeeded | TaskResult::OldDamage(_)) => Ok(()),
+            match repository.recording().await? {
+                Some(recording) => record_maintenance(recording, &self.address, task, result).await,
+                None if result.has_problem() => record_by_destination(&self.address, task, result).await,
+                None => Ok(()),
             }
         });
-        if let TaskResult::Failed(_) = result {
+        if result.has_problem() {
             warn_if_unrecorded(recorded);
         }
     }
@@ -106,6 +107,9 @@ impl RepositoryArgs {
 }
 
 /// List the snapshots in a repository, oldest first.
+///
+/// A snapshot is incomplete if its run failed to copy something. It is damaged if one of its files is missing or truncated, or
+/// if a check has found one corrupt. This command reads no data; `trellis backup check --read-data 100` does.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis backup snapshots /mnt/usb/trellis --key-file backup.key")]
 pub(crate) struct Snapshots {
@@ -118,10 +122,12 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn run(self) -> CliResult {
-        let list = self.repository.run(async |repository| repository.snapshots().await)?;
+        let list = self
+            .repository
+            .run(async |repository| repository.snapshots_with_damage().await)?;
         print(self.json, &list, || match list.snapshots.is_empty() {
             true => "The repository has no snapshot to restore.".to_owned(),
-            false => format_snapshots(&list.snapshots),
+            false => format_snapshots(&list.snapshots, &list.damaged),
         })?;
         if list.unfinished > 0 {
             note(format!(
@@ -140,8 +146,14 @@ impl Snapshots {
     }
 }
 
-fn format_snapshots(snapshots: &[Summary]) -> String {
+fn format_snapshots(snapshots: &[Summary], damaged: &BTreeSet<RunId>) -> String {
     let row = |snapshot: &Summary| {
+        let state = match (snapshot.failures, damaged.contains(&snapshot.id)) {
+            (0, false) => "complete",
+            (0, true) => "damaged",
+            (_, false) => "incomplete",
+            (_, true) => "incomplete, damaged",
+        };
         [
             snapshot.id.to_string(),
             utc_time(snapshot.time_ms),
@@ -149,12 +161,7 @@ fn format_snapshots(snapshots: &[Summary]) -> String {
             snapshot.objects.to_string(),
             bytes(snapshot.bytes),
             bytes(snapshot.added_bytes),
-            if snapshot.failures == 0 {
-                "complete"
-            } else {
-                "incomplete"
-            }
-            .to_owned(),
+            state.to_owned(),
         ]
     };
     table(
@@ -163,7 +170,10 @@ fn format_snapshots(snapshots: &[Summary]) -> String {
     )
 }
 
-/// Check that all snapshots can be restored. The exit code is 1 if a file is missing or corrupt, or if there is no snapshot.
+/// Check the catalogues of all snapshots, and the sizes of their data files.
+///
+/// Only --read-data 100 shows that the objects can be restored. The exit code is 1 if a file is found missing or corrupt, or if
+/// there is no snapshot.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis backup check /mnt/usb/trellis --key-file backup.key --read-data 10")]
 pub(crate) struct Check {
@@ -184,7 +194,7 @@ impl Check {
             .run(async |repository| repository.check(self.read_data).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
         let result = match &report {
-            Ok(report) => TaskResult::of_check(report),
+            Ok(report) => TaskResult::Checked(report),
             Err(error) => TaskResult::Failed(error.to_string()),
         };
         self.repository.record(MaintenanceTask::Check, &result);
@@ -212,8 +222,8 @@ impl Check {
             lines.extend((!affected.is_empty()).then(|| format!("  affects {}", affected.join(", "))));
         }
         let verdict = match (report.problems.is_empty(), self.read_data) {
-            (true, 100) => "No problem was found.",
-            (true, _) => "No problem was found. --read-data 100 also verifies all of the objects' data.",
+            (true, 100) => "All files of these snapshots were read, and are intact.",
+            (true, _) => "No damage was found, but only --read-data 100 verifies all of the objects' data.",
             (false, _) if report.snapshots == 0 => "Nothing can be restored.",
             (false, _) => "The repository is damaged. Check its disk, and follow the steps above.",
         };
@@ -231,8 +241,9 @@ fn parse_percent(text: &str) -> Result<u8, &'static str> {
 /// Delete old snapshots, and the files that no other snapshot uses.
 ///
 /// Without --keep-daily, all snapshots are kept, and only unused files are deleted, such as those of runs that filled the destination.
-/// The newest snapshot is always kept, and an incomplete snapshot never displaces a complete one. The oldest snapshot is kept
-/// until each rule has its number of days or months, which are in UTC.
+/// The newest snapshot is always kept. An incomplete snapshot never displaces a complete one, and neither does a damaged one
+/// displace an undamaged complete one. The oldest snapshot is kept until each rule has its number of days or months, which are
+/// in UTC.
 /// The exit code is 1 if a file is missing or cannot be deleted.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -287,7 +298,8 @@ impl Prune {
         let [removed, remaining] =
             [&report.removed, &report.kept].map(|list| counted(list.len() as u64, "snapshot", "snapshots"));
         let (files, size) = (counted(report.files, "file", "files"), bytes(report.bytes));
-        let mut lines = Vec::from_iter((!report.removed.is_empty()).then(|| format_snapshots(&report.removed)));
+        let mut lines =
+            Vec::from_iter((!report.removed.is_empty()).then(|| format_snapshots(&report.removed, &report.damaged)));
         lines.push(format!(
             "{deleted} {removed} and {files} ({size}), and {kept} {remaining}."
         ));

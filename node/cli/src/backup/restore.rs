@@ -89,9 +89,12 @@ enum Target {
 impl Restore {
     pub(super) fn run(self) -> CliResult {
         let outcome = block_on(self.restore())?;
-        print(self.transfer.json, &outcome, || {
-            format_report(&outcome.report, "restore")
-        })?;
+        // A directory gets neither noncurrent versions, nor attributes, nor K2V items.
+        let subject = match self.target {
+            Some(Target::Directory(_)) => "restore of the current objects",
+            Some(Target::Profile(_)) | None => "restore",
+        };
+        print(self.transfer.json, &outcome, || format_report(&outcome.report, subject))?;
         require_complete(outcome.report).map(drop)
     }
 

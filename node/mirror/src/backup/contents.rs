@@ -68,7 +68,7 @@ impl ListedObject {
 impl Repository {
     /// Lists the objects with a prefix. Without a selector, it covers all snapshots, and without a bucket, all buckets.
     pub async fn contents(&self, selector: Option<&Selector>, bucket: Option<&str>, prefix: &str) -> Result<Contents> {
-        let mut list = self.snapshots().await?;
+        let mut list = self.snapshots_with_reported_damage().await?;
         let mut contents = Contents::new(self, prefix, Matching::All);
         if let Some(selector) = selector {
             let now_ms = self.env().clock.wall_us() / 1000;
@@ -79,6 +79,15 @@ impl Repository {
             contents
                 .problems
                 .extend(list.unreadable.into_iter().map(|(_, cause)| cause));
+        }
+        for Summary { id, .. } in list
+            .snapshots
+            .iter()
+            .filter(|summary| list.damaged.contains(&summary.id))
+        {
+            contents.notes.push(format!(
+                "Snapshot {id} is damaged, so some of its objects cannot be restored. Run `trellis backup check`."
+            ));
         }
         for summary in list.snapshots.into_iter().rev() {
             contents.add(summary, bucket).await?;

@@ -31,7 +31,7 @@ pub use contents::{Contents, ListedObject};
 pub use create::Source;
 pub use entry::{Configuration, Recording};
 pub use repository::{
-    Address, CheckReport, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
+    Address, CheckReport, Damage, Destination, InitReport, Key, Problem, PruneReport, Repository, Retention, RunId,
     SnapshotList, Summary, TOP_NAMES, fuzz,
 };
 pub use restore::{
@@ -76,15 +76,30 @@ impl Backup {
         })
     }
 
-    /// Checks the repository, and reads the share of its files that is due at the next run, up to `max_bytes`. That run then
-    /// copies the contents of damaged files again. Neither damage nor an error makes it fail.
-    pub async fn check_sample(&self, max_bytes: Option<u64>) -> Result<CheckReport> {
+    /// Checks the repository, and then creates a snapshot, which copies the contents of damaged files again. Neither damage
+    /// nor an error of the check stops it. `earlier` is the result of the previous checks.
+    pub async fn check_and_create(
+        &self,
+        source: &Source,
+        max_bytes: Option<u64>,
+        earlier: Damage,
+    ) -> (Result<CheckReport>, Option<Summary>) {
+        let mut check = self.check_sample(max_bytes, earlier).await;
+        let snapshot = self.create(source).await;
+        if let (Ok(report), Some(snapshot)) = (&mut check, &snapshot) {
+            Box::pin(self.repository.extend_check(report, snapshot)).await;
+        }
+        (check, snapshot)
+    }
+
+    /// Reads the share of the files that is due at the next run and, after damage, the newest snapshot, up to `max_bytes`.
+    pub(crate) async fn check_sample(&self, max_bytes: Option<u64>, earlier: Damage) -> Result<CheckReport> {
         let default = match self.address {
             Address::Directory(_) => u64::MAX,
             Address::Bucket { .. } => BUCKET_CHECK_MAX_BYTES,
         };
         self.session.start_phase("", Phase::Check, 0);
-        let check = Box::pin(self.repository.check_due(max_bytes.unwrap_or(default)));
+        let check = Box::pin(self.repository.check_due(max_bytes.unwrap_or(default), earlier));
         self.session.unless_stopped(check).await
     }
 

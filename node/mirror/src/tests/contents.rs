@@ -85,7 +85,7 @@ async fn restore_of_only_deleted_objects_fails_and_names_the_latest_snapshot_wit
 
         for (prefix, advice) in [
             ("01", format!("--at {last}")),
-            ("brief", "no other snapshot".to_owned()),
+            ("brief", "no other readable snapshot".to_owned()),
         ] {
             for report in [
                 disk.restore(4, only(prefix), &source, options()).await,

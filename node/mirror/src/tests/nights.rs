@@ -10,7 +10,7 @@ use super::disk::{Disk, all_buckets, files};
 use super::moves::rename;
 use super::snapshots::fill;
 use super::support::{Fault, Store, options};
-use crate::backup::{CheckReport, Retention, Summary};
+use crate::backup::{CheckReport, Damage, Retention, Summary};
 
 const NEWEST: Retention = Retention { daily: 1, monthly: 0 };
 const CYCLE: u64 = 30;
@@ -22,15 +22,15 @@ const FIRST_PACK_BYTES: u64 = 8 * MIB as u64;
 /// Checks, backs up and prunes, as the timer does. Returns the number of kept snapshots too.
 async fn run_night(disk: &Disk, source: &Store, day: u64, retention: Retention) -> (CheckReport, Summary, u64) {
     let backup = disk.open(options()).await;
-    let check = backup.check_sample(None).await.unwrap();
-    let summary = backup.create(&all_buckets(&source.profile, day)).await;
+    let buckets = all_buckets(&source.profile, day);
+    let (check, summary) = Box::pin(backup.check_and_create(&buckets, None, Damage::Old)).await;
     assert!(backup.report().complete, "day {day}: {:#?}", backup.report());
     let prune = disk.repository().await.prune(Some(retention), false).await.unwrap();
     assert!(prune.problems.is_empty(), "day {day}: {prune:#?}");
-    (check, summary.unwrap(), prune.kept.len() as u64)
+    (check.unwrap(), summary.unwrap(), prune.kept.len() as u64)
 }
 
-fn corrupt(path: &Path) {
+pub(super) fn corrupt(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[20] ^= 1;
     std::fs::write(path, bytes).unwrap();
@@ -170,7 +170,10 @@ async fn corrupt_file_is_found_within_a_cycle_and_reported_until_it_is_replaced(
         assert_eq!(disk.restore_all(day).await.0.contents().await, source.contents().await);
 
         let (check, summary, _) = run_night(&disk, &source, day + 1, retention).await;
-        assert!(check.newest_is_whole && check.problems.len() == 1, "{check:#?}");
+        assert!(
+            !check.is_newest_in_doubt(Damage::Old) && check.problems.len() == 1,
+            "{check:#?}"
+        );
         assert_eq!(summary.added_bytes, 0);
         std::fs::write(&path, intact).unwrap();
         assert_eq!(disk.repository().await.check(0).await.unwrap().damage(), None);
@@ -193,8 +196,15 @@ async fn backup_follows_a_check_that_cannot_read_or_cannot_mark_a_pack() {
         provider.put(&pack, &[], &"x".repeat(size as usize)).await;
 
         let backup = disk.open(options()).await;
-        assert_eq!(backup.check_sample(Some(size - 1)).await.unwrap().bytes_read, 0);
-        assert_eq!(backup.check_sample(None).await.is_ok(), can_read);
+        assert_eq!(
+            backup
+                .check_sample(Some(size - 1), Damage::None)
+                .await
+                .unwrap()
+                .bytes_read,
+            0
+        );
+        assert_eq!(backup.check_sample(None, Damage::None).await.is_ok(), can_read);
         backup.create(&all_buckets(&source.profile, 2)).await.unwrap();
         let report = backup.report();
         assert!(

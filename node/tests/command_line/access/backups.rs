@@ -1,6 +1,7 @@
 //! The keys and files with which `trellis backup` uses the node on its machine. `verification/guide` covers systemd.
 
 mod destinations;
+mod evidence;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};

@@ -34,7 +34,8 @@ pub struct BackupReport {
     pub first_started_ms: u64,
     /// The start of the latest run, which may be in progress or have failed.
     pub last_started_ms: u64,
-    /// The start of the latest complete run, which copied everything written before it. Null if no run has completed.
+    /// The start of the latest complete run, which copied what its buckets had by then, apart from accepted losses.
+    /// Null if no run has completed.
     pub complete_as_of_ms: Option<u64>,
     /// The age in seconds at which the backup is reported as old. The latest run has set it.
     // The records that 0.4.0 and earlier versions stored lack this field.
@@ -130,6 +131,19 @@ impl MaintenanceTask {
 }
 
 impl BackupReport {
+    /// The start of the cause of a check that has failed because of damage, and not because of an error.
+    pub const DAMAGE: &str = "the repository is damaged";
+
+    /// Whether this records damage, after which no check has found the newest snapshot intact.
+    pub fn reports_damage(&self) -> bool {
+        let is_check = matches!(self.failed_task(), Some((_, "check")));
+        is_check
+            && self
+                .detail
+                .as_ref()
+                .is_some_and(|cause| cause.starts_with(Self::DAMAGE))
+    }
+
     /// The name of the backup and of the command, if this records a failed command.
     pub fn failed_task(&self) -> Option<(&str, &str)> {
         self.name.split_once('.')
@@ -243,11 +257,13 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
     }
     if result.task == MaintenanceTask::Check {
         let record_check = |previous: Option<BackupReport>| {
-            Ok(BackupReport {
-                checked_ms: Some(now_ms),
-                detail: detail.filter(|_| result.succeeded),
-                ..previous.ok_or_else(|| not_found_error(name))?
-            })
+            let mut backup = previous.ok_or_else(|| not_found_error(name))?;
+            backup.checked_ms = Some(now_ms);
+            // A check that has failed is no evidence that earlier damage is gone.
+            if result.succeeded {
+                backup.detail = detail;
+            }
+            Ok(backup)
         };
         update(context, name, record_check).await?;
     }

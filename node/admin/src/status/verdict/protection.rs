@@ -78,13 +78,17 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
 pub(crate) fn backup_problem(backup: &BackupReport, nodes: &[NodeStatus], now_ms: u64) -> Option<Problem> {
     if let Some((name, task)) = backup.failed_task() {
         let noun = if task == "create" { "run" } else { task };
-        let summary = format!("the last {noun} of backup {name} failed");
         // The cause can name objects, so it is not part of the problem, which notifications send to other services.
-        let remedy = match task {
-            "check" => "a check finds the newest snapshot intact".to_owned(),
-            _ => format!("a {noun} succeeds"),
-        };
-        let action = format!("the backup's entry in the status has the cause; this problem ends when {remedy}");
+        let mut summary = format!("the last {noun} of backup {name} failed");
+        let mut action =
+            format!("the backup's entry in the status has the cause; this problem ends when a {noun} succeeds");
+        if backup.reports_damage() {
+            summary = format!("backup {name} is damaged, and its newest snapshot is not known to be intact");
+            action =
+                "check its disk, run `trellis backup check REPOSITORY --read-data 100`, and follow its advice; this \
+                 problem ends when that finds the newest snapshot intact"
+                    .to_owned();
+        }
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(&backup.name));
     }
     let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);

@@ -81,7 +81,7 @@ impl Backup {
     async fn store_buckets(
         &self,
         source: &Source,
-        names: Vec<String>,
+        mut names: Vec<String>,
         (s3, k2v): (&Client, Option<&Client>),
         run: Run,
         bases: Bases,
@@ -100,6 +100,11 @@ impl Backup {
         if let Some(previous) = &bases.snapshot {
             check_source(&previous.summary, &summary.source, &names)?;
             recording = recording.or_else(|| Recording::from_details(&previous.details));
+            // ListBuckets also omits a bucket to which the key has lost access. Only a request for it shows its deletion.
+            let earlier = Details::parse(previous).unwrap_or_default().buckets.into_keys();
+            names.extend(earlier.filter(|name| !source.excluded.contains(name)));
+            names.sort();
+            names.dedup();
         }
         session.report().buckets.clone_from(&names);
         let bodies = Arc::new(Bodies::new(&bases));
@@ -120,7 +125,10 @@ impl Backup {
             }
             let mut stored = match result {
                 Ok(Some(stored)) => stored,
-                Ok(None) if source.bucket.is_none() => continue,
+                Ok(None) if source.bucket.is_none() => {
+                    session.report().buckets.retain(|other| *other != name);
+                    continue;
+                }
                 Ok(None) => return Err(Error::Other(format!("{} has no bucket {name}", profile.name))),
                 Err(error) if session.stop.is_cancelled() || matches!(error, Error::Unavailable(_)) => {
                     session.halt(error.to_string());

@@ -2,14 +2,12 @@
 
 use std::collections::HashMap;
 
-use aws_lc_rs::digest;
 use trellis_s3api::object::hex;
 
 use super::bodies::{Bodies, Body};
 use crate::backup::entry::StoredVersion;
 use crate::backup::repository::Run;
 use crate::bucket::{Bucket, Version};
-use crate::error::Result;
 
 /// A sign that two versions of equal size have equal content. It is no evidence, because ETags can be made to collide.
 #[derive(PartialEq, Eq, Hash)]
@@ -104,17 +102,7 @@ async fn find_body(
         return others.with_hash(listed.size, sha256, run, session).await;
     };
     if body.sha256.is_none() {
-        body.sha256 = Some(hash_stored(&body, listed.size, run).await.ok()?);
+        body.sha256 = Some(run.repository().hash_body(&body.extents, listed.size).await.ok()?);
     }
     (body.sha256 == Some(sha256)).then_some(body)
-}
-
-/// Downloads a body whose entry has no hash.
-async fn hash_stored(body: &Body, size: u64, run: &Run) -> Result<String> {
-    let mut reader = run.repository().body(&body.extents, 0..size);
-    let mut context = digest::Context::new(&digest::SHA256);
-    while let Some(chunk) = reader.chunk().await? {
-        context.update(&chunk);
-    }
-    Ok(hex(context.finish().as_ref()))
 }

@@ -179,6 +179,13 @@ impl Destination {
         }
     }
 
+    /// Removes a file from this machine's cache, so that the next read tests the disk. That read reports any error.
+    pub(super) async fn evict(&self, name: &str) {
+        if let Backend::Directory(directory) = &self.backend {
+            let _ = on_thread(directory, name, Directory::evict).await;
+        }
+    }
+
     /// Reads a file, or as much of a range as it has; `None` if it does not exist.
     pub(super) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
         match &self.backend {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use rustix::fs::{Advice, fadvise};
 use trellis_locks::Mutex;
 
 use super::destination::FULL_ADVICE;
@@ -157,6 +158,11 @@ impl Directory {
             let _ = fs::remove_file(&temporary);
             self.error("write", name, &cause)
         })
+    }
+
+    pub(super) fn evict(&self, name: &str) -> Result<()> {
+        let evict = || -> io::Result<()> { Ok(fadvise(File::open(self.root.join(name))?, 0, None, Advice::DontNeed)?) };
+        evict().map_err(|cause| self.error("read", name, &cause))
     }
 
     pub(super) fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {

@@ -1,5 +1,7 @@
 //! The fuzzing entry point for the files of a repository.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::format::{Header, decode, encode, parse_lines};
@@ -29,7 +31,8 @@ pub fn fuzz(data: &[u8]) {
         let decoded: Vec<Snapshot> = decode(&encoded).expect("an encoded snapshot can be decoded");
         assert_eq!(decoded[0].summary, snapshot.summary);
         assert!(decoded[0].usages().keys().eq(snapshot.usages().keys()));
-        assert_eq!(Retention { daily: 0, monthly: 1 }.select(&[snapshot.summary]).len(), 1);
+        let retention = Retention { daily: 0, monthly: 1 };
+        assert_eq!(retention.select(&[snapshot.summary], &BTreeSet::new()).len(), 1);
     }
     round_trip::<StoredItem>(data);
     for version in round_trip::<StoredVersion>(data) {

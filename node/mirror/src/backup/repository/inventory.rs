@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::endings::Endings;
-use super::format::Usage;
+use super::format::{Snapshot, Usage};
 use super::key::stored_bytes;
 use super::names::{CATALOGUE, FileId, PACKS, RETIRED, RunId, parse_temporary};
 use super::{Records, Repository};
@@ -61,6 +61,12 @@ impl Inventory {
     /// Whether a check or a prune has reported a file as damaged.
     pub(super) fn is_known_damaged(&self, file: FileId) -> bool {
         self.size(RETIRED, file).is_some_and(|size| size > 0)
+    }
+
+    /// Whether a snapshot uses a file that has been reported as damaged, or whose listing shows a defect.
+    pub(super) fn shows_damage(&self, snapshot: &Snapshot) -> bool {
+        let mut usages = snapshot.usages().into_iter();
+        usages.any(|(file, usage)| self.is_known_damaged(file) || self.defect(file, usage).is_some())
     }
 
     /// The defect of a file, if its directory was listed and shows one.

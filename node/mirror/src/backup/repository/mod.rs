@@ -44,13 +44,14 @@ use trellis_spec::backup::Kind;
 use crate::error::{Error, Result};
 use crate::report::Progress;
 pub(crate) use body::BodyWriter;
-pub use check::{CheckReport, Problem};
+pub use check::{CheckReport, Damage, Problem};
 pub use destination::{Address, Destination};
 pub use format::Summary;
 pub(crate) use format::{Extent, Label, Segment, Snapshot, is_header};
 pub use fuzzing::fuzz;
+use inventory::Inventory;
 pub use key::Key;
-use names::{CATALOGUE, FileId, RECORDS, Record, parse_record, record_name};
+use names::{CATALOGUE, FileId, PACKS, RECORDS, RETIRED, Record, parse_record, record_name};
 pub(crate) use names::{HEADER, repository_prefix};
 pub use names::{RunId, TOP_NAMES};
 pub use open::InitReport;
@@ -80,7 +81,9 @@ pub struct Repository {
 pub struct SnapshotList {
     /// In the order of their runs.
     pub snapshots: Vec<Summary>,
-    /// The snapshots whose files are damaged, each with the cause.
+    /// Those among them that use a pack or a segment that is known to be damaged.
+    pub damaged: BTreeSet<RunId>,
+    /// The snapshots whose own files are damaged, each with the cause.
     pub unreadable: Vec<(RunId, String)>,
     /// The number of runs since the newest snapshot that are in progress or were interrupted.
     pub unfinished: u64,
@@ -100,16 +103,36 @@ impl Repository {
         self.destination.session.progress().clone()
     }
 
-    /// Reads the description of each snapshot.
+    /// Reads the description of each snapshot, and does not look for damage in the files that it uses.
     pub async fn snapshots(&self) -> Result<SnapshotList> {
-        self.summaries(&self.records().await?).await
+        self.snapshots_with(&[]).await
     }
 
-    async fn summaries(&self, records: &Records) -> Result<SnapshotList> {
+    /// Also finds the snapshots that use a missing or truncated file, or one that has been reported as damaged.
+    pub async fn snapshots_with_damage(&self) -> Result<SnapshotList> {
+        self.snapshots_with(&[CATALOGUE, PACKS, RETIRED]).await
+    }
+
+    /// Finds only the damage that has been reported, which needs no listing of the data.
+    pub(crate) async fn snapshots_with_reported_damage(&self) -> Result<SnapshotList> {
+        self.snapshots_with(&[RETIRED]).await
+    }
+
+    async fn snapshots_with(&self, areas: &[&'static str]) -> Result<SnapshotList> {
+        let records = self.records().await?;
+        self.summaries(&records, &self.inventory(areas).await?).await
+    }
+
+    /// The inventory must have been listed after the records. A snapshot is written after its files and deleted before them,
+    /// so one that can still be read had all its files during that listing, unless it is damaged.
+    async fn summaries(&self, records: &Records, inventory: &Inventory) -> Result<SnapshotList> {
         let mut list = SnapshotList::default();
         for run in records.snapshots() {
             match self.listed_record((run, Kind::Snapshot)).await? {
-                Some(Ok(snapshot)) => list.snapshots.push(snapshot.summary),
+                Some(Ok(snapshot)) => {
+                    list.damaged.extend(inventory.shows_damage(&snapshot).then_some(run));
+                    list.snapshots.push(snapshot.summary);
+                }
                 Some(Err(detail)) => list.unreadable.push((run, detail)),
                 None => {}
             }

@@ -37,6 +37,8 @@ pub struct Retention {
 pub struct PruneReport {
     pub kept: Vec<Summary>,
     pub removed: Vec<Summary>,
+    /// The kept and removed snapshots that use a file that is known to be damaged.
+    pub damaged: BTreeSet<RunId>,
     /// The number and the size of the deleted data files.
     pub files: u64,
     pub bytes: u64,
@@ -54,13 +56,14 @@ impl PruneReport {
 
 impl Retention {
     /// The snapshots to keep.
-    pub(super) fn select(self, snapshots: &[Summary]) -> BTreeSet<RunId> {
+    pub(super) fn select(self, snapshots: &[Summary], damaged: &BTreeSet<RunId>) -> BTreeSet<RunId> {
         let mut kept = BTreeSet::new();
         for (count, pattern) in [(self.daily.max(1), "YYYY-MM-DD"), (self.monthly, "YYYY-MM")] {
             let dated = snapshots.iter().map(|snapshot| Dated {
                 id: snapshot.id,
                 period: format_time(snapshot.time_ms)[..pattern.len()].to_owned(),
                 is_complete: snapshot.failures == 0,
+                is_damaged: damaged.contains(&snapshot.id),
             });
             kept.extend(retained::<Sound, _, _>(&Vec::from_iter(dated), count as usize));
         }
@@ -90,12 +93,12 @@ impl Repository {
     pub async fn prune(&self, retention: Option<Retention>, dry_run: bool) -> Result<PruneReport> {
         self.require_header()?;
         let records = self.records().await?;
-        let list = self.summaries(&records).await?;
-        let unreadable = Vec::from_iter(list.unreadable.iter().map(|(run, _)| *run));
-        let newest = list.snapshots.last().map(|snapshot| snapshot.id);
         // The files are listed before the records that decide about them. A backup writes its start record before its
         // first file, so every listed file of a running backup is then protected.
         let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED, RECORDS]).await?;
+        let list = self.summaries(&records, &inventory).await?;
+        let unreadable = Vec::from_iter(list.unreadable.iter().map(|(run, _)| *run));
+        let newest = list.snapshots.last().map(|snapshot| snapshot.id);
         if !self.lost_runs(&inventory).await?.is_empty() {
             let message = "nothing was deleted, because the newest snapshot is missing; run `trellis backup check`";
             return Err(Error::Other(message.to_owned()));
@@ -110,7 +113,8 @@ impl Repository {
             let problem = "all snapshots are kept, because the newest one is damaged; run `trellis backup create`";
             report.add_problem(problem.to_owned());
         }
-        let kept = retention.map(|retention| retention.select(&list.snapshots));
+        let kept = retention.map(|retention| retention.select(&list.snapshots, &list.damaged));
+        report.damaged = list.damaged;
         (report.kept, report.removed) = list
             .snapshots
             .into_iter()

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use aws_lc_rs::digest;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use serde::{Deserialize, Serialize};
 use trellis_env::Boxed;
+use trellis_env::hex::hex;
 
 use super::key::{CHUNK_BYTES, STORED_CHUNK_BYTES};
 use super::names::{FileId, PACKS};
@@ -104,6 +106,16 @@ impl Repository {
             remaining: locate(extents, range),
             fetched: VecDeque::new(),
         }
+    }
+
+    /// Downloads a body whose entry has no hash, and returns its SHA-256 in hexadecimal.
+    pub(crate) async fn hash_body(&self, extents: &[Extent], size: u64) -> Result<String> {
+        let mut reader = self.body(extents, 0..size);
+        let mut context = digest::Context::new(&digest::SHA256);
+        while let Some(chunk) = reader.chunk().await? {
+            context.update(&chunk);
+        }
+        Ok(hex(context.finish().as_ref()))
     }
 
     /// Replaces the plan. It only saves downloads: bodies that it omits can still be read.

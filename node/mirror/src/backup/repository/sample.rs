@@ -1,9 +1,11 @@
 //! Selects the files that a check reads.
 
-use super::Repository;
+use std::collections::BTreeSet;
+
 use super::format::Usages;
 use super::inventory::Inventory;
 use super::names::FileId;
+use super::{Damage, Repository};
 
 /// The number of consecutive runs whose checks together read all files, unless they are limited.
 const CYCLE_RUNS: u32 = 30;
@@ -13,8 +15,9 @@ const CYCLE_RUNS: u32 = 30;
 pub(super) enum Sample {
     /// All segments, all retired packs, and this percentage of the other packs, at random.
     Random(u8),
-    /// The packs and segments that are due at the next run, and the newest snapshot's segments, up to this many bytes.
-    Due(u64),
+    /// The packs and segments that are due at the next run, and the newest snapshot's segments. If they or the `earlier`
+    /// checks put that snapshot in doubt, also the rest of it.
+    Due { max_bytes: u64, earlier: Damage },
 }
 
 impl Repository {
@@ -29,6 +32,46 @@ impl Repository {
             usages.remove(pack);
         }
     }
+
+    /// Removes files until the others fit into a limit. The choice is random, so that later runs read other files.
+    pub(super) fn keep_within(&self, usages: &mut Usages, inventory: &Inventory, mut max_bytes: u64) {
+        let mut files = Vec::from_iter(sizes(usages, inventory));
+        files.sort_by_cached_key(|_| self.env().random_u64());
+        for (file, size) in files {
+            match max_bytes.checked_sub(size) {
+                Some(rest) => max_bytes = rest,
+                None => drop(usages.remove(&file)),
+            }
+        }
+    }
+}
+
+/// The files that exist, in order, with their sizes.
+fn sizes(usages: &Usages, inventory: &Inventory) -> impl Iterator<Item = (FileId, u64)> {
+    usages
+        .iter()
+        .filter_map(|(file, usage)| Some((*file, inventory.size(usage.area(), *file)?)))
+}
+
+/// The files that the run with this sequence number reads first, and a note if the limit has excluded any.
+pub(super) fn due_files(
+    usages: &Usages,
+    newest: &Usages,
+    inventory: &Inventory,
+    sequence: u32,
+    max_bytes: u64,
+) -> (BTreeSet<FileId>, Option<String>) {
+    let (due, note) = select_due(sizes(usages, inventory), sequence, max_bytes);
+    let mut due = BTreeSet::from_iter(due);
+    let due_sizes = sizes(usages, inventory).filter(|(file, _)| due.contains(file));
+    let mut rest = max_bytes - due_sizes.map(|(_, size)| size).sum::<u64>();
+    // A segment is small, and its loss costs a range of keys, so the newest ones get the rest of the limit.
+    for (file, size) in sizes(usages, inventory) {
+        if newest.get(&file).is_some_and(|usage| !usage.is_pack) && size <= rest && due.insert(file) {
+            rest -= size;
+        }
+    }
+    (due, note)
 }
 
 /// Selects, in order, the files that the run with this sequence number reads. `files` are in order, and have their sizes.
@@ -36,7 +79,7 @@ impl Repository {
 ///
 /// A file's turn depends only on its name, so other files that come and go do not delay it. Files that exceed the limit
 /// together are divided into batches, and each cycle reads the next batch.
-pub(super) fn select_due(
+fn select_due(
     files: impl Iterator<Item = (FileId, u64)>,
     sequence: u32,
     max_bytes: u64,

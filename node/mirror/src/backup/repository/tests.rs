@@ -149,16 +149,21 @@ async fn renamed_truncated_or_reordered_file_is_rejected() {
 
 #[test]
 fn retention_follows_the_order_of_runs_and_keeps_complete_snapshots() {
-    let kept = |daily, monthly, runs: &[(u64, u64)]| -> Vec<u32> {
+    let kept_with = |daily, monthly, runs: &[(u64, u64)], damaged: &[u32]| -> Vec<u32> {
+        let damaged = BTreeSet::from_iter(damaged.iter().map(|&sequence| RunId { sequence, nonce: 0 }));
         let summaries = (0..).zip(runs).map(|(sequence, &(day, failures))| Summary {
             id: RunId { sequence, nonce: 0 },
             time_ms: day * 86_400_000,
             failures,
             ..Summary::default()
         });
-        let kept = Retention { daily, monthly }.select(&summaries.collect::<Vec<_>>());
+        let kept = Retention { daily, monthly }.select(&summaries.collect::<Vec<_>>(), &damaged);
         kept.iter().map(|run| run.sequence).collect()
     };
+    let kept = |daily, monthly, runs: &[(u64, u64)]| kept_with(daily, monthly, runs, &[]);
+    assert_eq!(kept_with(1, 0, &[(1, 0), (2, 0), (3, 0), (4, 1)], &[2]), [1, 2, 3]);
+    // One pack can damage all complete snapshots.
+    assert_eq!(kept_with(1, 0, &[(1, 0), (2, 0), (3, 1)], &[0, 1]), [1, 2]);
     assert_eq!(
         kept(2, 2, &[(1, 0), (2, 0), (40, 0), (41, 0), (50, 0), (50, 0)]),
         [1, 3, 5]
@@ -265,9 +270,39 @@ async fn corrupt_snapshot_keeps_the_files_that_it_may_use_and_stops_nothing() {
     );
     assert_eq!(report.removed.len(), 2);
     assert!(!fixture.pack(&later[0]).exists());
-    assert!(repository.check(0).await.unwrap().newest_is_whole);
+    // Such a file cannot be marked, so only the result of the earlier checks shows whether its damage is new.
+    let report = repository.check(0).await.unwrap();
+    assert!(report.is_newest_in_doubt(Damage::None) && !report.is_newest_in_doubt(Damage::Old));
+    assert!(repository.check(100).await.unwrap().newest_is_whole);
     fs::write(path, intact).unwrap();
     assert!(problems(&repository, 100).await.is_empty());
+}
+
+#[tokio::test]
+async fn check_advises_to_delete_snapshots_only_after_it_has_read_the_newest() {
+    let (fixture, repository) = Fixture::new().await;
+    let old = back_up(&repository, &[1]).await;
+    back_up(&repository, &[2]).await;
+    fs::remove_file(fixture.pack(&old[0])).unwrap();
+    for (percent, advice) in [(0, "--read-data 100"), (100, "by deleting")] {
+        let report = repository.check(percent).await.unwrap();
+        assert!(report.notes[0].contains(advice), "{report:#?}");
+        assert_eq!(report.newest_is_whole, percent == 100);
+    }
+}
+
+#[tokio::test]
+async fn check_reads_the_disk_although_the_backup_is_still_cached() {
+    let disk_bytes = || -> usize {
+        let counters = fs::read_to_string("/proc/self/io").unwrap();
+        let count = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+        count.unwrap().parse().unwrap()
+    };
+    let (_fixture, repository) = Fixture::new().await;
+    back_up(&repository, &[2 << 20]).await;
+    let before = disk_bytes();
+    assert!(problems(&repository, 100).await.is_empty());
+    assert!(disk_bytes() >= before + (1 << 20), "TMPDIR must be on a disk");
 }
 
 #[tokio::test]
@@ -275,7 +310,10 @@ async fn check_fails_without_a_snapshot_unless_it_precedes_a_backup() {
     let (_fixture, repository) = Fixture::new().await;
     let report = repository.check(100).await.unwrap();
     assert!(report.damage().unwrap().starts_with("nothing can be restored") && !report.newest_is_whole);
-    assert_eq!(repository.check_due(u64::MAX).await.unwrap().damage(), None);
+    assert_eq!(
+        repository.check_due(u64::MAX, Damage::None).await.unwrap().damage(),
+        None
+    );
 }
 
 #[tokio::test]

@@ -25,8 +25,6 @@ const SMALL_BODY_MAX_BYTES: u64 = 1 << 20;
 /// Each large body and each upload holds up to one pack in memory.
 const LARGE_BODIES_MAX: usize = 6;
 const UPLOADS_MAX: usize = 4;
-/// A run that reuses more files of a bucket than this does not list them to find missing ones. A prune does.
-const LISTED_MAX_FILES: usize = 10_000;
 
 /// The records whose segments and bodies a run may reuse.
 #[derive(Default)]
@@ -145,11 +143,8 @@ impl Repository {
             return Ok(None);
         }
 
-        let (usages, mut areas) = (start.usages(), vec![RETIRED]);
-        if usages.len() <= LISTED_MAX_FILES || self.destination.address.profile().is_none() {
-            areas.extend([CATALOGUE, PACKS]);
-        }
-        let inventory = self.inventory(&areas).await?;
+        let usages = start.usages();
+        let inventory = self.inventory(&[CATALOGUE, PACKS, RETIRED]).await?;
         let unmarked = self.unmarked_damage.lock().clone();
         let is_fit = |file, usage| {
             !inventory.is_retired(file) && !unmarked.contains(&file) && inventory.defect(file, usage).is_none()

@@ -150,7 +150,7 @@ impl File {
         {
             let is_copy = match self.is_directory {
                 true => existing.is_dir(),
-                false => files::is_copy(&path, &existing, version)
+                false => files::is_copy(&path, &existing, version, &self.context.repository)
                     .await
                     .map_err(|cause| Error::Other(format!("cannot compare {path:?} with the snapshot: {cause}")))?,
             };

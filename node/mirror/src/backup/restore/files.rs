@@ -11,6 +11,7 @@ use trellis_locks::Mutex;
 use trellis_s3api::object::hex;
 
 use crate::backup::entry::StoredVersion;
+use crate::backup::repository::Repository;
 
 /// The resolution of modification times on FAT.
 const TIME_TOLERANCE: Duration = Duration::from_secs(2);
@@ -44,7 +45,12 @@ fn parse_time(text: &str) -> Option<SystemTime> {
 }
 
 /// Whether an existing file is a copy of a version.
-pub(super) async fn is_copy(path: &Path, existing: &Metadata, version: &StoredVersion) -> io::Result<bool> {
+pub(super) async fn is_copy(
+    path: &Path,
+    existing: &Metadata,
+    version: &StoredVersion,
+    repository: &Repository,
+) -> io::Result<bool> {
     let modified = existing.modified()?;
     let is_near = |time: SystemTime| {
         let distance = time.duration_since(modified).unwrap_or_else(|error| error.duration());
@@ -55,15 +61,18 @@ pub(super) async fn is_copy(path: &Path, existing: &Metadata, version: &StoredVe
         return Ok(false);
     }
     // Some programs change a file and keep its size and its time, so only the content distinguishes its versions.
-    let Some(expected) = &version.sha256 else {
-        return Ok(true);
+    let expected = match &version.sha256 {
+        Some(sha256) => sha256.clone(),
+        None => Box::pin(repository.hash_body(&version.body, version.size))
+            .await
+            .map_err(|error| io::Error::other(error.to_string()))?,
     };
     let mut file = File::open(path)?;
     let mut context = digest::Context::new(&digest::SHA256);
     let mut buffer = vec![0; READ_BYTES];
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hex(context.finish().as_ref()) == *expected),
+            0 => return Ok(hex(context.finish().as_ref()) == expected),
             count => context.update(&buffer[..count]),
         }
         tokio::task::yield_now().await;

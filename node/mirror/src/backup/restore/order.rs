@@ -138,15 +138,15 @@ impl Restore {
             ),
             (Some(last), false) => recommend(last),
             (None, true) => {
-                "no other snapshot has them as current objects; to get a noncurrent version back, restore into a \
-                             bucket with versioning, and remove the delete marker there"
+                "no other readable snapshot has them as current objects; to get a noncurrent version back, restore into a \
+                 bucket with versioning, and remove the delete marker there"
                     .to_owned()
             }
             // The bucket has always been empty.
             (None, false) if prefix.is_empty() => return Ok(()),
             (None, false) => {
-                "no other snapshot has such an object; --only needs the entire name of an object or a directory, \
-                              which `trellis backup ls` finds"
+                "no other readable snapshot has such an object; --only needs the entire name of an object or a directory, \
+                 which `trellis backup ls` finds"
                     .to_owned()
             }
         };

@@ -11,20 +11,20 @@ use crate::support::{status, text};
 
 impl Machine {
     /// Sets up a nightly backup, and returns the command of its line for cron.
-    fn schedule(&self, repository: &str) -> String {
+    pub(super) fn schedule(&self, repository: &str) -> String {
         let output = self.backup(0, &format!("init {repository} --nightly --yes"));
         let line = output.lines().find_map(|line| line.strip_prefix("0 2 * * * "));
         line.unwrap().to_owned()
     }
 
     /// The values of a field of the backups in the status.
-    fn backups(&self, field: &str) -> Vec<Value> {
+    pub(super) fn backups(&self, field: &str) -> Vec<Value> {
         let status = self.admin("status");
         let backups = status["backups"].as_array().unwrap();
         backups.iter().map(|backup| backup[field].clone()).collect()
     }
 
-    fn problem_subjects(&self) -> Vec<Value> {
+    pub(super) fn problem_subjects(&self) -> Vec<Value> {
         let status = self.admin("status");
         let problems = status["overall"]["problems"].as_array().unwrap().iter();
         let problems = problems.filter(|problem| problem["code"] == "backup-failing");
