@@ -25,12 +25,18 @@ pub const NEW_CHANGE_TOKEN: &str = "x-trellis-change-token";
 /// In a response to HeadBucket with [`INSPECT`]: the length of a day in lifecycle rules, if it is shortened.
 pub const LIFECYCLE_DAY_MS: &str = "x-trellis-lifecycle-day-ms";
 
+/// In a response to HeadBucket with [`INSPECT`]: the bucket's own name. The request may have used an alias.
+pub const BUCKET_NAME: &str = "x-trellis-bucket-name";
+
 /// No property is present.
 pub const NONE: &str = "none";
 /// In a response to GetObject or HeadObject: the object has an ACL other than the default.
 pub const HAS_ACL: &str = "acl";
 /// In a response to GetObject or HeadObject: the object has annotations.
 pub const HAS_ANNOTATIONS: &str = "annotations";
+/// In a response to GetObject or HeadObject: the caller may not read the object's tags, retention or legal hold, so a missing
+/// header does not show that there is none.
+pub const WITHHELD: &str = "withheld";
 /// In a response to HeadBucket: K2V items have been written to the bucket.
 pub const HAS_ITEMS: &str = "items";
 /// In a response to ListBuckets: the caller may send [`LAST_MODIFIED`].

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Setting, Settings, SettingsChange};
 use crate::access::acl::{ACL, Acl, Grantee, Permission};
+use crate::access::policy::Policy;
 use crate::access::{PolicyRule, PublicAccessBlock};
-use crate::bucket::{Access, AccessKey, BucketInfo, EVERYONE};
+use crate::bucket::{Access, AccessKey, BucketInfo, BucketName, EVERYONE};
 use crate::object::Metadata;
 
 /// A setting that opens a bucket to anonymous users or to every access key.
@@ -41,6 +42,12 @@ pub fn public_through(bucket: &BucketInfo, settings: &Settings) -> Vec<PublicThr
     ];
     let causes = causes.into_iter().filter(|(_, applies)| *applies);
     causes.map(|(cause, _)| cause).collect()
+}
+
+/// Whether a public access block treats this policy as public; `None` if it is not a valid policy of the bucket.
+pub fn is_public_policy(text: &str, bucket: &str) -> Option<bool> {
+    let policy = Policy::parse(text, &BucketName::parse(bucket).ok()?).ok()?;
+    Some(policy.is_public())
 }
 
 /// The public access block that is in effect.

@@ -9,7 +9,8 @@ use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::object::import::{
-    HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, LIFECYCLE_DAY_MS, NEW_CHANGE_TOKEN, NONE,
+    BUCKET_NAME, HAS_ACL, HAS_ANNOTATIONS, HAS_ITEMS, INSPECT, KEEPS_TIMES, LAST_MODIFIED, LIFECYCLE_DAY_MS,
+    NEW_CHANGE_TOKEN, NONE, WITHHELD,
 };
 use crate::object::version::VersionId;
 use crate::object::{Metadata, ObjectInfo, ObjectKey};
@@ -82,7 +83,8 @@ pub(super) async fn inspect_caller(
     Ok(with_properties(response, &[(KEEPS_TIMES, keeps_times)]))
 }
 
-/// Reports whether a bucket may have K2V items, that this node implements compatibility mode, and a shortened day.
+/// Reports a bucket's own name, whether it may have K2V items, that this node implements compatibility mode, and a
+/// shortened day.
 pub(super) async fn inspect_bucket(
     server: &ServerState,
     bucket: &BucketInfo,
@@ -91,7 +93,9 @@ pub(super) async fn inspect_bucket(
     let has_items = server.store.may_have_items(bucket).await?;
     let day_ms = server.store.lifecycle_day_ms();
     let short_day = (day_ms != DAY_MS).then(|| day_ms.to_string());
-    let response = response.opt_header(HeaderName::from_static(LIFECYCLE_DAY_MS), short_day);
+    let response = response
+        .header(HeaderName::from_static(BUCKET_NAME), bucket.name.as_str())
+        .opt_header(HeaderName::from_static(LIFECYCLE_DAY_MS), short_day);
     Ok(with_properties(
         response,
         &[(HAS_ITEMS, has_items), (compatibility::TAG, true)],
@@ -122,7 +126,15 @@ pub(super) async fn inspect_object(
         let page = server.store.list_annotations(address, scan).await;
         !page.is_ok_and(|page| page.entries.is_empty() && page.resume.is_none())
     };
-    with_properties(response, &[(HAS_ACL, has_acl), (HAS_ANNOTATIONS, has_annotations)])
+    let is_withheld = ["GetObjectTagging", "GetObjectRetention", "GetObjectLegalHold"]
+        .into_iter()
+        .any(|action| !authorizer.may_read(action, key, info));
+    let properties = [
+        (HAS_ACL, has_acl),
+        (HAS_ANNOTATIONS, has_annotations),
+        (WITHHELD, is_withheld),
+    ];
+    with_properties(response, &properties)
 }
 
 fn with_properties(response: S3Response, properties: &[(&str, bool)]) -> S3Response {
