@@ -28,8 +28,8 @@ pub(super) const EXPORT_FILE: &str = "cluster.toml";
 
 /// Write the keys, buckets, permissions, policies and roles of the cluster as a file for `trellis apply`.
 ///
-/// Anything that the file cannot express is listed in its first lines and on standard error. Objects are not included; copy
-/// them with `trellis mirror`.
+/// Settings that the file cannot express are listed in its first lines and on standard error. It never includes objects, which
+/// `trellis mirror` copies, configuration files, the cluster secret or the material of encryption keys.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -97,7 +97,7 @@ Example:
     /// Convert the keys, permissions, buckets, aliases and quotas from Garage's admin API, version 1 or 2.
     #[command(after_help = "\
 Example:
-  trellis import garage http://garage.example.org:3903 garage.toml --token-file admin.token --owner first
+  trellis import garage http://garage.example.org:3903 garage.toml --token-file admin.token --owner first --source-key GK31c2…
   trellis apply garage.toml --diff
   trellis apply garage.toml")]
     Garage {
@@ -111,6 +111,11 @@ Example:
         /// The access key in Trellis that will own the buckets, by name or ID. Use the same key for `trellis mirror`.
         #[arg(long, value_name = "KEY")]
         owner: String,
+        /// The ID of the Garage key that `trellis mirror` will use. Prints the commands that grant it every bucket.
+        ///
+        /// The file omits this key, unless it is also the owner.
+        #[arg(long, value_name = "ID")]
+        source_key: Option<String>,
         /// The certificate authorities of the admin API, in PEM format. The default is those of the system.
         #[arg(long, value_name = "FILE")]
         ca_file: Option<PathBuf>,
@@ -124,14 +129,19 @@ impl Import {
                 archive,
                 file,
                 root_user,
-            } => finish_import(&minio::describe(&archive, root_user.as_deref())?, &file),
+            } => finish_import(&minio::describe(&archive, root_user.as_deref())?, &file, None),
             Import::Garage {
                 url,
                 file,
                 token_file,
                 owner,
+                source_key,
                 ca_file,
-            } => finish_import(&garage::describe(&url, &token_file, ca_file.as_deref(), &owner)?, &file),
+            } => {
+                let inventory = garage::read(&url, &token_file, ca_file.as_deref())?;
+                let (description, advice) = inventory.describe(&owner, source_key.as_deref())?;
+                finish_import(&description, &file, Some(&advice))
+            }
         }
     }
 }
@@ -146,7 +156,8 @@ pub(super) async fn export_files(node: &mut Client) -> Result<(Configuration, Ve
     Ok((files, omissions))
 }
 
-fn finish_import(description: &Description, file: &Path) -> CliResult {
+/// `advice` concerns the mirror that follows.
+fn finish_import(description: &Description, file: &Path, advice: Option<&str>) -> CliResult {
     let summary = description.write(file)?;
     print_omissions(description);
     let file = quoted(file);
@@ -154,6 +165,9 @@ fn finish_import(description: &Description, file: &Path) -> CliResult {
         "{summary}\nNo cluster has been changed yet. Preview the changes, and then make them:\n  \
          trellis apply {file} --diff\n  trellis apply {file}"
     ));
+    if let Some(advice) = advice {
+        print_line(format!("\n{advice}"));
+    }
     match description.omissions().is_empty() {
         true => Ok(()),
         false => Err(Exit(INCOMPLETE).into()),

@@ -4,6 +4,8 @@
 //! example, a Trellis key with write permission can publish an object with an ACL. Each key therefore gets a policy that
 //! lists its actions.
 
+mod source_key;
+
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -99,6 +101,7 @@ struct KeyPermissions {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct KeyBucket {
+    id: String,
     global_aliases: Vec<String>,
     local_aliases: Vec<String>,
     permissions: BucketPermissions,
@@ -137,12 +140,13 @@ struct AdminApi {
     token: String,
 }
 
-pub(super) fn describe(
-    url: &str,
-    token_file: &Path,
-    ca_file: Option<&Path>,
-    owner: &str,
-) -> Result<Description, Failure> {
+/// Everything that the admin API lists.
+pub(super) struct Inventory {
+    keys: Vec<Key>,
+    buckets: Vec<Bucket>,
+}
+
+pub(super) fn read(url: &str, token_file: &Path, ca_file: Option<&Path>) -> Result<Inventory, Failure> {
     let authorities = match url.split_once("://") {
         Some(("http", _)) => Authorities::None,
         Some(("https", _)) => ca_file.map_or(Authorities::System, Authorities::File),
@@ -165,8 +169,34 @@ pub(super) fn describe(
         };
         let keys = api.get_all(routes.keys, routes.key).await?;
         let buckets = api.get_all(routes.buckets, routes.bucket).await?;
-        Ok(convert(&keys, &buckets, owner))
+        Ok(Inventory { keys, buckets })
     })
+}
+
+impl Inventory {
+    /// Returns the description, and what the user must know or do before a mirror with the key `source_key`.
+    pub(super) fn describe(mut self, owner: &str, source_key: Option<&str>) -> Result<(Description, String), Failure> {
+        let Some(id) = source_key else {
+            let advice = "`trellis mirror` sees only the buckets that its Garage key has been granted. Repeat the import with \
+                          --source-key ID to get the commands that grant it every bucket.";
+            return Ok((convert(&self.keys, &self.buckets, owner), advice.to_owned()));
+        };
+        let index = self.keys.iter().position(|key| key.access_key_id == id);
+        let index =
+            index.ok_or_else(|| format!("Garage has no key with the ID {id:?}; `garage key list` shows the IDs"))?;
+        let obstacles = source_key::obstacles(&self.keys[index], &self.buckets);
+        let mut advice = source_key::advice(id, &obstacles);
+        // The key is about to own every bucket, which is no permission to carry over.
+        if id != owner {
+            self.keys.remove(index);
+            advice.insert_str(0, &format!("The file omits the source key {id}.\n"));
+        }
+        let mut description = convert(&self.keys, &self.buckets, owner);
+        for obstacle in obstacles {
+            description.omit(obstacle.warning);
+        }
+        Ok((description, advice))
+    }
 }
 
 impl AdminApi {

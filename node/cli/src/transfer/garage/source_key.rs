@@ -1,0 +1,113 @@
+//! Checks that one Garage key reaches every bucket, because Garage has no root key with which a mirror could.
+
+use super::{Bucket, Key, own_name, valid_names};
+
+/// A reason why a mirror would omit a bucket or its settings.
+pub(super) struct Obstacle {
+    pub(super) warning: String,
+    /// The command that removes it.
+    command: String,
+}
+
+pub(super) fn obstacles(key: &Key, buckets: &[Bucket]) -> Vec<Obstacle> {
+    let id = &key.access_key_id;
+    let mut obstacles = Vec::new();
+    for bucket in buckets {
+        let name = own_name(&bucket.global_aliases).unwrap_or(&bucket.id);
+        let granted = key.buckets.iter().find(|granted| granted.id == bucket.id);
+        // Only an owner can read the CORS and website configurations.
+        if !granted.is_some_and(|granted| granted.permissions.read && granted.permissions.owner) {
+            obstacles.push(Obstacle {
+                warning: format!("the source key {id} lacks the read or owner permission in bucket {name}"),
+                command: format!("garage bucket allow --read --owner {name} --key {id}"),
+            });
+        }
+        // A local alias takes precedence, so the mirror would copy the other bucket under this name.
+        let others = key.buckets.iter().filter(|other| other.id != bucket.id);
+        for alias in others.flat_map(|other| &other.local_aliases) {
+            if valid_names(&bucket.global_aliases).contains(&alias.as_str()) {
+                obstacles.push(Obstacle {
+                    warning: format!("the local alias {alias} of the source key {id} hides bucket {name}"),
+                    command: format!("garage bucket unalias --local {id} {alias}"),
+                });
+            }
+        }
+    }
+    obstacles
+}
+
+pub(super) fn advice(id: &str, obstacles: &[Obstacle]) -> String {
+    if obstacles.is_empty() {
+        return format!("The key {id} has the read and owner permissions in every bucket that Garage has now.");
+    }
+    let commands: Vec<&str> = obstacles.iter().map(|obstacle| obstacle.command.as_str()).collect();
+    format!(
+        "Before the mirror, run these commands on a Garage node, and repeat the import:\n  {}",
+        commands.join("\n  ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::Inventory;
+
+    /// The key `GK1` with these grants, and the buckets `photos` and `thesis`, whose IDs are their initials.
+    fn inventory(grants: &[Value]) -> Inventory {
+        let key = json!({
+            "accessKeyId": "GK1", "name": "mover", "secretAccessKey": "hidden secret",
+            "permissions": { "createBucket": false }, "buckets": grants,
+        });
+        let bucket = |name: &str| json!({ "id": name[..1], "globalAliases": [name], "quotas": {} });
+        Inventory {
+            keys: vec![serde_json::from_value(key).unwrap()],
+            buckets: serde_json::from_value(json!([bucket("photos"), bucket("thesis")])).unwrap(),
+        }
+    }
+
+    fn grant(id: &str, permissions: &str, local_aliases: &[&str]) -> Value {
+        let [read, write, owner] = ["read", "write", "owner"].map(|name| permissions.contains(name));
+        json!({
+            "id": id, "globalAliases": [], "localAliases": local_aliases,
+            "permissions": { "read": read, "write": write, "owner": owner },
+        })
+    }
+
+    #[test]
+    fn each_bucket_that_the_key_cannot_copy_gets_a_warning_and_a_command() {
+        let photos = grant("p", "read owner", &[]);
+        let thesis = grant("t", "read owner", &["thesis"]);
+        let allow = Some("garage bucket allow --read --owner thesis --key GK1");
+        let unalias = Some("garage bucket unalias --local GK1 thesis");
+        for (grants, command) in [
+            (vec![photos.clone()], allow),
+            (vec![photos.clone(), grant("t", "read write", &[])], allow),
+            (vec![photos.clone(), grant("t", "write owner", &[])], allow),
+            (
+                vec![grant("p", "read owner", &["thesis"]), grant("t", "read owner", &[])],
+                unalias,
+            ),
+            (vec![photos, thesis], None),
+        ] {
+            let (description, advice) = inventory(&grants).describe("admin", Some("GK1")).unwrap();
+            let commands: Vec<&str> = advice.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+            assert_eq!(commands, command.as_slice());
+            assert_eq!(description.omissions().len(), commands.len());
+            assert_eq!(advice.contains("in every bucket"), command.is_none(), "{advice}");
+        }
+    }
+
+    #[test]
+    fn source_key_must_exist_and_is_imported_only_as_the_owner() {
+        assert!(inventory(&[]).describe("admin", Some("GK2")).is_err());
+        for (owner, source_key, is_imported) in [
+            ("admin", Some("GK1"), false),
+            ("GK1", Some("GK1"), true),
+            ("admin", None, true),
+        ] {
+            let (description, _) = inventory(&[]).describe(owner, source_key).unwrap();
+            assert_eq!(description.parsed()["key"].is_array(), is_imported);
+        }
+    }
+}
