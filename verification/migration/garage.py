@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import re
 import secrets
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -88,6 +89,13 @@ class Garage:
         self.admin(f"UpdateBucket?id={self.buckets['shared']}", {"quotas": {"maxSize": 10**7, "maxObjects": 100}})
         self.admin("AddBucketAlias", {"bucketId": self.buckets["shared"], "globalAlias": "shared-alias"})
 
+    def add_hidden_bucket(self) -> None:
+        """Creates a bucket that only its member can see."""
+        member = self.create_key("member")
+        self.buckets["thesis"] = self.admin("CreateBucket", {"globalAlias": "thesis"})["id"]
+        self.allow(member, "thesis", "read write owner")
+        member.s3.put_object(Bucket="thesis", Key="draft", Body=b"the only copy")
+
     def add_keys(self) -> dict[str, Account]:
         """Creates keys with the same name, by their permissions in the bucket `shared`."""
         accounts = {names: self.create_key("app [1]") for names in ["", "read", "write", "read write", "owner"]}
@@ -124,20 +132,30 @@ def version_1_proxy(workspace: Workspace, admin_url: str) -> str:
 
 
 def import_keys(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
-    def convert(url: str, token: str, status: int) -> str:
+    def convert(url: str, token: str, status: int) -> tuple[list[str], str]:
+        """Returns the commands for Garage, and the warnings."""
         (workspace.path / "token").write_text(token)
         command = f"trellis import garage {url} garage.toml --token-file token --owner new"
-        return workspace.run_with_errors(*command.split(), status=status)[1]
+        output, warnings = workspace.run_with_errors(*command.split(), "--source-key", old.account.key, status=status)
+        return re.findall(r"^  garage (.*)", output, re.MULTILINE), warnings
 
     file = workspace.path / "garage.toml"
-    assert "token" in convert(old.admin_url, "wrong", status=1) and not file.exists()
-    warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
+    assert "token" in convert(old.admin_url, "wrong", status=1)[1] and not file.exists()
+    (grant,), warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
+    assert "permission in bucket thesis" in warnings, warnings
+    cluster.apply_twice(file.name)
+    # The mirror notices the bucket even if the warning is ignored.
+    assert "buckets" in loss_names(mirror(workspace, "old new --dry-run", status=INCOMPLETE))
+    workspace.run("garage", "-c", "garage.conf", *grant.split())
+
+    commands, warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
+    assert not commands and old.account.key not in file.read_text(), commands
     assert len(warnings.splitlines()) == 2 and "local alias mine" in warnings, warnings
     assert "trellis bucket allow objects --everyone --read" in warnings, warnings
     text = file.read_text()
     convert(version_1_proxy(workspace, old.admin_url), TOKEN, INCOMPLETE)
     assert file.read_text() == text, "the two versions of the admin API give different files"
-    cluster.apply_twice(file.name)
+    cluster.run(f"apply {file.name} --diff")
     assert not cluster.json("bucket show objects")["is_public"]
     bucket = cluster.json("bucket show shared")
     assert (bucket["aliases"], bucket["quota"]) == (["shared-alias"], {"objects": 100, "bytes": 10**7}), bucket
@@ -164,6 +182,8 @@ def move_objects_in(workspace: Workspace, old: Garage, cluster: Cluster) -> None
     assert (report["counts"]["versions"], report["counts"]["items"]) == (2, 1), report["counts"]
     snapshot.assert_identical(snapshot.take(old.account, buckets), snapshot.take(cluster.account, buckets))
     assert_nothing_to_copy(workspace, "old new --sse-c-key-file customer.key", report)
+    report = mirror(workspace, "old new --sse-c-key-file customer.key --verify --dry-run --delete")
+    assert "shared-alias" in report["buckets"] and report["counts"]["buckets"] == len(buckets), report
 
     # What a client has written to the new store survives a run, even if the old store has changed since.
     contents.change_item(cluster.account, "objects", b"live")
@@ -222,6 +242,7 @@ def run(workspace: Workspace) -> None:
     old.account.add_profile(workspace, "old")
     cluster.account.add_profile(workspace, "new")
     old.fill()
+    old.add_hidden_bucket()
     accounts = old.add_keys()
     import_keys(workspace, old, cluster)
     move_objects_in(workspace, old, cluster)

@@ -42,7 +42,8 @@ Examples:
   trellis mirror trellis offsite --backup --rate-limit 10Mbit/s --accept-loss modification-times
 
 Exit codes:
-  0  the mirror is complete, apart from accepted losses
+  0  the mirror is complete for the buckets that the source lists, apart from accepted losses;
+     in a dry run, no obstacle was found
   1  something failed, or the run was interrupted
   2  invalid command line
   3  nothing failed, but a loss was not accepted")]
@@ -56,7 +57,9 @@ pub(super) struct Mirror {
     /// Report what would be copied, and change nothing.
     #[arg(long, conflicts_with = "record")]
     dry_run: bool,
-    /// Read every version from both stores, and compare the content. With --dry-run, any difference is a failure.
+    /// Read every version from both stores, and compare the content.
+    ///
+    /// With --dry-run, anything that a run would copy, change or delete is a failure.
     #[arg(long)]
     verify: bool,
     /// Treat the destination as a backup: store the source's policy, ACLs and rules without applying them.
@@ -142,8 +145,22 @@ impl Mirror {
                 .supervise(mirror.run(), &|| mirror.progress(), &|| mirror.interrupt())
                 .await
         })?;
-        print(self.transfer.json, &report, || format_report(&report, "mirror"))?;
+        print(self.transfer.json, &report, || {
+            format_sections(&report, "mirror", &self.scope())
+        })?;
         require_complete(report)
+    }
+
+    /// The clauses that limit the statement that the mirror is complete.
+    fn scope(&self) -> String {
+        let mut scope = String::new();
+        if self.source.bucket.is_none() {
+            scope += &format!(" for the buckets that the key of {} can list", self.source.profile);
+        }
+        if self.quick {
+            scope += ", except that --quick has not compared the attributes of earlier copies";
+        }
+        scope
     }
 
     fn options(&self) -> Result<Options, Failure> {
@@ -278,6 +295,11 @@ fn format_findings<'a>(findings: impl Iterator<Item = &'a Finding>, count: u64, 
 
 /// `run` is the noun for the command, such as "mirror".
 pub(super) fn format_report(report: &Report, run: &str) -> String {
+    format_sections(report, run, "")
+}
+
+/// `scope` follows the words "is complete".
+fn format_sections(report: &Report, run: &str, scope: &str) -> String {
     let counts = &report.counts;
     let [copied, updated, deleted] = match report.dry_run {
         true => ["to copy", "to update", "to delete"],
@@ -338,7 +360,8 @@ pub(super) fn format_report(report: &Report, run: &str) -> String {
         .collect();
     sections.push(match (report.complete, report.dry_run) {
         (true, true) => "This was a dry run, so nothing was changed.".to_owned(),
-        (true, false) => format!("The {run} is complete."),
+        (true, false) if report.losses.is_empty() => format!("The {run} is complete{scope}."),
+        (true, false) => format!("Apart from the accepted losses, the {run} is complete{scope}."),
         (false, _) if report.failure_count > 0 => format!("The {run} is incomplete. Resolve the failures, and run it again."),
         (false, _) => format!(
             "The {run} is incomplete. Resolve the losses (docs/reference/mirror.md), or accept them with --accept-loss {}",

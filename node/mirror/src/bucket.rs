@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use hyper::Method;
 use trellis_locks::Mutex;
-use trellis_s3api::object::import::{HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS, ResolvedPolicy};
+use trellis_s3api::object::import::{BUCKET_NAME, HAS_ITEMS, INSPECT, LIFECYCLE_DAY_MS, ResolvedPolicy};
 use trellis_s3api::settings::compatibility::Dialect;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
@@ -29,6 +29,8 @@ pub(crate) enum Versioning {
 pub(crate) struct Bucket {
     pub(crate) client: Client,
     pub(crate) name: String,
+    /// The bucket's own name, if the store reports that `name` is an alias.
+    pub(crate) alias_of: Option<String>,
     pub(crate) exists: bool,
     pub(crate) versioning: Versioning,
     /// Whether the bucket has Object Lock; `None` if the access key may not read that.
@@ -124,6 +126,7 @@ impl Bucket {
         Bucket {
             client: client.clone(),
             name: name.to_owned(),
+            alias_of: None,
             exists: false,
             versioning: Versioning::Off,
             has_lock: Some(false),
@@ -164,6 +167,7 @@ impl Bucket {
             Err(error) => return Err(error),
         };
         bucket.exists = true;
+        bucket.alias_of = reply.header(BUCKET_NAME).filter(|own| *own != name).map(str::to_owned);
         bucket.server = reply.header("server").unwrap_or_default().to_owned();
         bucket.content_addressing = reply.header(CONTENT_ADDRESSED).map(str::to_owned);
         bucket.has_items = reply

@@ -20,7 +20,7 @@ use crate::object::tokens::AclContext;
 use crate::options::Options;
 use crate::plan::Policy;
 use crate::session::Session;
-use crate::settings::{Marks, is_record_key};
+use crate::settings::{Marks, Restriction, is_record_key};
 use crate::transfer::Upload;
 
 /// The number of versions, on both sides together, that the keys in progress may have. It limits their memory.
@@ -70,8 +70,10 @@ pub(crate) struct Job {
     pub(crate) reads_copies: bool,
     /// Whether the destination of a restore lacks settings that limited the ACLs of the snapshot's objects.
     pub(crate) lacks_restrictions: bool,
-    /// Whether the source has the public access block of a new bucket, and the destination cannot get it.
-    pub(crate) lacks_default_block: bool,
+    /// Why public grants would give more access in the destination than in the source, if they would.
+    pub(crate) missing_restriction: Option<Restriction>,
+    /// Whether this is a dry run, and a real one would give the destination the source's public access block.
+    pub(crate) previews_block: bool,
     pub(crate) permission_check: OnceCell<()>,
     pub(crate) acl_context: OnceCell<AclContext>,
     /// Set once the suspended versioning of the destination has been enabled.
@@ -108,7 +110,8 @@ impl Job {
             grantees: Grantees::default(),
             reads_copies: false,
             lacks_restrictions: false,
-            lacks_default_block: false,
+            missing_restriction: None,
+            previews_block: false,
             permission_check: OnceCell::new(),
             acl_context: OnceCell::new(),
             resumption: OnceCell::new(),
@@ -152,6 +155,13 @@ impl Job {
             self.excuse(key);
         }
         self.session.fail(&self.source.name, key, detail);
+    }
+
+    /// Reports a difference between the buckets, if the run verifies and may not resolve it.
+    pub(crate) fn fail_verification(&self, difference: &str) {
+        if self.options().dry_run && self.options().verify {
+            self.session.fail(&self.source.name, None, difference.to_owned());
+        }
     }
 
     /// Sends a write to the destination, unless this is a dry run. Returns the error if the store rejects it.

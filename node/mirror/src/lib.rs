@@ -15,6 +15,7 @@
 //! | `transfer` | The content of a version. |
 //! | `key`, `items`, `settings` | The mirror of one key, of a bucket's K2V items, and of its settings. |
 //! | `principals` | The keys and roles that a policy names. |
+//! | `names` | Aliases, and buckets that the source does not list. |
 //! | `job`, `run` | The mirror of one bucket, and of all. |
 //! | `backup` | Encrypted snapshots, which are restored by mirroring them. No other module imports it. |
 //!
@@ -31,6 +32,7 @@ mod key;
 mod ledger;
 mod listing;
 mod loss;
+mod names;
 mod object;
 mod options;
 mod plan;

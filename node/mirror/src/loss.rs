@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 /// Something that the source has and the destination does not get. A user accepts it by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Loss {
+    Buckets,
     Versions,
     OlderVersions,
     ModificationTimes,
@@ -32,7 +33,8 @@ pub enum Loss {
 
 impl Loss {
     /// All losses, in the order of a report.
-    pub const ALL: [Loss; 21] = [
+    pub const ALL: [Loss; 22] = [
+        Loss::Buckets,
         Loss::Versions,
         Loss::OlderVersions,
         Loss::ModificationTimes,
@@ -68,6 +70,10 @@ impl Loss {
 
     fn texts(self) -> (&'static str, &'static str) {
         match self {
+            Loss::Buckets => (
+                "buckets",
+                "Buckets may be missing, because Garage lists only those that the key has been granted.",
+            ),
             Loss::Versions => ("versions", "The destination keeps only the current version."),
             Loss::OlderVersions => (
                 "older-versions",

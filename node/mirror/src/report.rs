@@ -47,7 +47,7 @@ pub struct Counts {
     pub deleted: u64,
     /// Versions, delete markers and K2V items that only the destination has, and that were kept.
     pub extra: u64,
-    /// Versions whose content was compared.
+    /// Versions whose content was compared, and is equal.
     pub verified: u64,
     /// Copied K2V items.
     pub items: u64,

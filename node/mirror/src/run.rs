@@ -16,6 +16,7 @@ use crate::items::ItemClients;
 use crate::job::Job;
 use crate::listing::{Merge, Sorter};
 use crate::loss::Loss;
+use crate::names;
 use crate::options::Options;
 use crate::profile::Profile;
 use crate::report::{Phase, Progress, Report};
@@ -137,18 +138,24 @@ impl Mirror {
         for (from, to) in pairs {
             let result = self.mirror_bucket(&from, &to, destination.keeps_times, stores).await;
             match result {
-                _ if self.session.stop.is_cancelled() => break,
-                Ok(()) => self.session.count(|counts| counts.buckets += 1),
+                _ if self.session.stop.is_cancelled() => return Ok(()),
+                Ok(is_mirrored) => self.session.count(|counts| counts.buckets += u64::from(is_mirrored)),
                 Err(error) => self.session.fail(&from, None, error.to_string()),
             }
         }
-        Ok(())
+        if stores.is_single_bucket {
+            return Ok(());
+        }
+        let check = names::report_unlisted(&self.source, &self.destination, stores);
+        self.session.unless_stopped(Box::pin(check)).await
     }
 
-    async fn mirror_bucket(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<()> {
+    /// Returns `false` if the bucket is skipped.
+    async fn mirror_bucket(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<bool> {
+        let before = self.session.report().counts;
         let work = Box::pin(self.prepare(from, to, keeps_times, stores));
         let Some(Work { job, keys, visible }) = self.session.unless_stopped(work).await? else {
-            return Ok(());
+            return Ok(false);
         };
         let job = Arc::new(job);
         job.mirror_keys(keys).await?;
@@ -165,7 +172,15 @@ impl Mirror {
             }
             Box::pin(job.mirror_settings()).await
         };
-        self.session.unless_stopped(rest).await
+        self.session.unless_stopped(rest).await?;
+        let after = self.session.report().counts;
+        if after.settings > before.settings {
+            job.fail_verification("the settings of the destination differ");
+        }
+        if after.deleted > before.deleted {
+            job.fail_verification("the destination has versions or items that the source has lost");
+        }
+        Ok(true)
     }
 
     /// Lists both buckets and checks them, and only then changes the destination. Returns `None` to skip the bucket.
@@ -176,6 +191,9 @@ impl Mirror {
         let (source, destination) = buckets.await?;
         if !source.exists {
             return Err(Error::Other(format!("{} has no such bucket", self.source.profile.name)));
+        }
+        if !stores.is_single_bucket && names::is_alias(&source, &destination, stores)? {
+            return Ok(None);
         }
         let visible = match options.verify {
             true => Some(source.list_current().await?),

@@ -173,10 +173,15 @@ impl KeyJob<'_> {
         let (Some(expected), Some(actual)) =
             try_join(job.source.hash(source), job.destination.hash(destination)).await?
         else {
+            // Otherwise, the comparison of the attributes has reported this.
+            if job.is_quick() {
+                self.lose(Loss::CustomerKeys, "not verified: no SSE-C key matches".to_owned());
+            }
             return Ok(());
         };
-        job.session.count(|counts| counts.verified += 1);
-        if expected != actual {
+        if expected == actual {
+            job.session.count(|counts| counts.verified += 1);
+        } else {
             let detail = format!(
                 "the content of version {} differs from that of its copy, version {}; check which is intact, and delete the \
                  other",

@@ -71,6 +71,16 @@ impl Bucket {
         Box::pin(self.add_omitted(self.list_all(true).await?, current)).await
     }
 
+    /// Whether a listing shows any version or delete marker.
+    pub(crate) async fn has_entries(&self) -> Result<bool> {
+        Ok(self.exists
+            && !self
+                .page("", &Position::new(), LOOKUP_ENTRIES)
+                .await?
+                .entries
+                .is_empty())
+    }
+
     /// Lists the objects that ListObjectsV2 shows.
     pub(crate) async fn list_current(&self) -> Result<Sorter> {
         self.list_all(false).await

@@ -176,19 +176,7 @@ impl Job {
                 format!("the copy does not belong to {owner}"),
             );
         }
-        let grants = self.without_ignored_grants(parse(&reading), Some(version.key));
-        self.restorable_grants(grants, version.key).await.map(Some)
-    }
-
-    /// Omits and reports the public grants that the source's block overrides, if they could take effect in the destination.
-    fn without_ignored_grants(&self, mut grants: Grants, key: Option<&str>) -> Grants {
-        if self.lacks_default_block && grants.iter().any(Grant::is_group) {
-            grants.retain(|grant| !grant.is_group());
-            let detail = "the public grants are omitted, because the source's public access block overrides them, and the \
-                          destination cannot get that block";
-            self.lose(Loss::Acls, key, detail.to_owned());
-        }
-        grants
+        self.restorable_grants(parse(&reading), version.key).await.map(Some)
     }
 
     pub(super) async fn update_acl(&self, comparison: Comparison<'_>) -> Result<Update> {
@@ -288,7 +276,9 @@ impl Job {
         let update = match self.source_setting(BUCKET_ACL).await? {
             Reading::Denied(error) => Update::Impossible(error),
             reading @ Reading::Present(..) => {
-                let grants = self.without_ignored_grants(parse(&reading), None);
+                let Some(grants) = self.safe_grants(parse(&reading), None) else {
+                    return Ok(());
+                };
                 let grants = self.restorable_grants(grants, PROBE_KEY).await?;
                 self.write_grants(None, false, &grants).await?
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hyper::header::HeaderMap;
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind};
 use trellis_s3api::encryption::DEFAULT_KEY;
-use trellis_s3api::object::import::{HAS_ACL, HAS_ANNOTATIONS, INSPECT};
+use trellis_s3api::object::import::{HAS_ACL, HAS_ANNOTATIONS, INSPECT, WITHHELD};
 use trellis_s3api::object::{STANDARD, unhex};
 
 use crate::client::{bare_etag, header};
@@ -49,6 +49,8 @@ pub(crate) struct Attributes {
     pub(crate) has_tags: bool,
     pub(crate) may_have_acl: bool,
     pub(crate) may_have_annotations: bool,
+    /// Whether the response may omit tags or locks because the key may not read them.
+    pub(crate) may_be_withheld: bool,
     /// `Last-Modified`, in seconds since the Unix epoch.
     pub(crate) modified_s: Option<u64>,
 }
@@ -124,6 +126,7 @@ impl Attributes {
             has_tags: text("x-amz-tagging-count").is_some_and(|count| count != "0"),
             may_have_acl: may_have(HAS_ACL),
             may_have_annotations: may_have(HAS_ANNOTATIONS),
+            may_be_withheld: may_have(WITHHELD),
             modified_s: modified.map(|duration| duration.as_secs()),
         }
     }

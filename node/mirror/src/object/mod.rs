@@ -34,7 +34,7 @@ const READ_RETRIES: u32 = 2;
 /// A version with all its attributes.
 pub(crate) struct Description {
     pub(crate) attributes: Attributes,
-    /// `None` if they could not be read, which has been reported.
+    /// `None` if they cannot be copied, which has been reported.
     pub(crate) tags: Option<tags::Tags>,
     pub(crate) acl: Option<acl::Grants>,
     pub(crate) annotations: Option<annotations::Annotations>,
@@ -178,7 +178,7 @@ fn needs_customer_key(error: &Error) -> bool {
 impl Job {
     /// Reads the attributes of a source version that its headers do not contain.
     pub(crate) async fn describe(&self, version: Version<'_>, attributes: Attributes) -> Result<Description> {
-        self.check_permissions(version).await?;
+        self.check_permissions(version, &attributes).await?;
         let mut description = Description {
             tags: self.source_tags(version, &attributes).await?,
             acl: self.source_grants(version, &attributes).await?,
@@ -186,6 +186,7 @@ impl Job {
             attributes,
         };
         self.reactivate(&mut description);
+        description.acl = (description.acl).and_then(|grants| self.safe_grants(grants, Some(version.key)));
         if self.options().backup {
             self.deactivate(version.key, &mut description);
         }
@@ -209,23 +210,37 @@ impl Job {
         }
     }
 
-    /// Checks, once for each bucket, that the source's key may read tags and locks. If it may not, responses omit the
-    /// headers that reveal them.
-    async fn check_permissions(&self, version: Version<'_>) -> Result<()> {
+    /// Checks that the source's key may read the tags and locks that a response does not show. A policy can deny that for
+    /// only some objects.
+    async fn check_permissions(&self, version: Version<'_>, attributes: &Attributes) -> Result<()> {
+        // MinIO shows the number of tags to every reader.
+        let may_have_tags = !attributes.has_tags && !self.source.is_minio();
+        let may_be_locked = self.source.has_lock != Some(false);
+        let hidden = [
+            (TAGGING, Loss::Tags, may_have_tags),
+            (
+                locks::RETENTION,
+                Loss::Locks,
+                may_be_locked && attributes.retention.is_none(),
+            ),
+            (
+                locks::LEGAL_HOLD,
+                Loss::Locks,
+                may_be_locked && !attributes.has_legal_hold,
+            ),
+        ];
         let check = || async {
-            for (subresource, loss) in [
-                (TAGGING, Loss::Tags),
-                (locks::RETENTION, Loss::Locks),
-                (locks::LEGAL_HOLD, Loss::Locks),
-            ] {
-                if (loss == Loss::Tags || self.source.has_lock != Some(false))
-                    && let Reading::Denied(error) = self.source.read(subresource, Some(version)).await?
-                {
-                    self.lose(loss, None, error);
+            for (subresource, loss, may_exist) in hidden {
+                if may_exist && let Reading::Denied(error) = self.source.read(subresource, Some(version)).await? {
+                    self.lose(loss, Some(version.key), error);
                 }
             }
             Ok::<(), Error>(())
         };
+        if attributes.may_be_withheld || self.options().verify {
+            return check().await;
+        }
+        // A node of 0.6.0 does not report that it withholds them, so one object of each bucket is checked in any case.
         self.permission_check.get_or_try_init(check).await.map(drop)
     }
 }

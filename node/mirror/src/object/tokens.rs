@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::ledger::Subject;
 use crate::loss::Loss;
-use crate::settings::OWNERSHIP;
+use crate::settings::{OWNERSHIP, Restriction};
 
 /// The losses that mean that some attributes may not have been read or compared.
 const ATTRIBUTE_LOSSES: [Loss; 4] = [Loss::Tags, Loss::Acls, Loss::Annotations, Loss::Locks];
@@ -33,7 +33,7 @@ struct Match<'a> {
 pub(crate) struct AclContext {
     /// The owner and the object ownership of each bucket.
     buckets: [[Option<String>; 2]; 2],
-    lacks_default_block: bool,
+    missing_restriction: Option<Restriction>,
 }
 
 impl Bucket {
@@ -91,7 +91,7 @@ impl Job {
         let read = || async {
             Ok(AclContext {
                 buckets: [self.source.ownership().await?, self.destination.ownership().await?],
-                lacks_default_block: self.lacks_default_block,
+                missing_restriction: self.missing_restriction,
             })
         };
         self.acl_context.get_or_try_init(read).await

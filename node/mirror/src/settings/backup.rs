@@ -1,34 +1,20 @@
 //! The settings of a backup: those of the source are recorded, and copies that an earlier mirror applied are removed.
 
-use serde_json::Value as Json;
-
 use super::origin::{Stores, fingerprints};
+use super::policy::{allows_everyone, rename_bucket};
 use super::record::{Record, read_tags};
-use super::{
-    COPIED, CORS, LIFECYCLE, MINIMUM_SIZE, NOTIFICATION, POLICY, PUBLIC_ACCESS_BLOCK, Value, WEBSITE, rename_bucket,
-};
+use super::{COPIED, CORS, LIFECYCLE, MINIMUM_SIZE, NOTIFICATION, POLICY, PUBLIC_ACCESS_BLOCK, Value, WEBSITE};
 use crate::bucket::{BUCKET_ACL, Reading, VERSIONING};
 use crate::client::Call;
 use crate::error::Result;
 use crate::job::Job;
 use crate::loss::Loss;
 use crate::object::acl;
-use crate::principals::elements;
 use crate::xml::Element;
 
 /// The number of buckets by which a record identifies a store.
 const FINGERPRINTS_MAX: usize = 16;
 const DAY_MS: u64 = 24 * 3600 * 1000;
-
-/// Whether a policy allows anything to all principals.
-fn is_public(policy: &Value) -> bool {
-    let policy: Json = serde_json::from_slice(&policy.to_bytes()).unwrap_or_default();
-    elements(&policy["Statement"]).iter().any(|statement| {
-        let principal = &statement["Principal"];
-        let is_everyone = *principal == "*" || elements(&principal["AWS"]).iter().any(|name| *name == "*");
-        statement["Effect"] == "Allow" && is_everyone
-    })
-}
 
 impl Job {
     fn is_inert(&self) -> bool {
@@ -71,6 +57,7 @@ impl Job {
     /// Updates a record. A setting that cannot be read keeps its earlier value.
     async fn read_settings(&self, record: &mut Record) -> Result<()> {
         record.content_addressing = self.source.content_addressing.clone();
+        record.denied.clear();
         for setting in COPIED.into_iter().chain([VERSIONING, PUBLIC_ACCESS_BLOCK, BUCKET_ACL]) {
             let reading = self.source_setting(setting).await?;
             let document = match &reading {
@@ -88,6 +75,7 @@ impl Job {
                 Reading::Unsupported => continue,
                 Reading::Denied(error) => {
                     self.lose_setting(setting, error);
+                    record.denied.insert(setting.query.to_owned());
                     continue;
                 }
             };
@@ -111,7 +99,8 @@ impl Job {
                 original => original.is_some_and(|original| original.is_equivalent(&existing)),
             };
             let (name, query) = (&destination.name, setting.query);
-            if is_copy || is_public(&existing) {
+            let is_public = serde_json::from_slice(&existing.to_bytes()).is_ok_and(|policy| allows_everyone(&policy));
+            if is_copy || is_public {
                 let call = match query == NOTIFICATION.query {
                     true => destination.put(
                         setting,

@@ -25,8 +25,9 @@ pub(crate) async fn is_untouched(bucket: &Bucket, block: &Reading) -> Result<boo
 }
 
 impl Job {
-    /// Copies the source's block. Its absence is copied only over an untouched default.
-    pub(super) async fn mirror_block(&mut self) -> Result<()> {
+    /// Copies the source's block. Its absence is copied only over an untouched default. Returns `false` if the destination
+    /// is known not to get it.
+    pub(super) async fn mirror_block(&self) -> Result<bool> {
         let original = self.source_setting(PUBLIC_ACCESS_BLOCK).await?;
         let existing = self.destination.read(PUBLIC_ACCESS_BLOCK, None).await?;
         if is_default(&original) {
@@ -35,21 +36,20 @@ impl Job {
             // replaced. A bucket is missing only in a dry run.
             let ignores_acls = settings.is_some_and(|block| block.ignore_acls);
             if (ignores_acls && !is_default(&existing)) || !self.destination.exists {
-                return Ok(());
+                return Ok(true);
             }
             // This is a loss only if the source has a public ACL.
-            self.lacks_default_block = existing.obstacle().is_some();
-            if self.lacks_default_block {
-                return Ok(());
+            if existing.obstacle().is_some() {
+                return Ok(false);
             }
         } else if is_untouched(&self.destination, &existing).await? {
             if let Some(wanted) = Value::of(&original) {
-                return self.replace_default_block(wanted, &existing).await;
+                return self.replace_default_block(wanted, &existing).await.map(|()| true);
             } else if matches!(original, Reading::Absent) && self.source_honors_acls().await? {
-                return self.remove_default_block().await;
+                return self.remove_default_block().await.map(|()| true);
             }
         }
-        self.mirror_setting(PUBLIC_ACCESS_BLOCK).await.map(drop)
+        self.mirror_setting(PUBLIC_ACCESS_BLOCK).await
     }
 
     async fn replace_default_block(&self, wanted: Value, existing: &Reading) -> Result<()> {

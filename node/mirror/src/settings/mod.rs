@@ -6,7 +6,9 @@ mod implicit;
 mod lifecycle;
 mod minio_policy;
 mod origin;
+pub(crate) mod policy;
 mod prepare;
+mod privacy;
 mod record;
 
 use std::sync::atomic::Ordering;
@@ -21,6 +23,7 @@ use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
 pub(crate) use origin::Stores;
+pub(crate) use privacy::Restriction;
 pub(crate) use record::{Marks, is_record_key};
 
 /// Defines a setting by its query parameter, the name of its operations, and the roots of its document.
@@ -141,7 +144,7 @@ impl Value {
 
     /// Whether two values differ at most in their formatting.
     fn is_equivalent(&self, other: &Value) -> bool {
-        let json = |value: &Value| serde_json::from_slice::<serde_json::Value>(&value.to_bytes()).ok();
+        let json = |value: &Value| serde_json::from_slice(&value.to_bytes()).ok().map(policy::normalise);
         self == other || json(self).is_some_and(|document| Some(document) == json(other))
     }
 
@@ -158,36 +161,59 @@ impl Value {
         let Some(stored) = stored else {
             return Some("it".to_owned());
         };
-        let essence = |leaf: &Element| match leaf.name.as_str() {
-            "Date" => leaf.text.chars().take("2026-01-31".len()).collect(),
-            "KMSMasterKeyID" => leaf.text.rsplit([':', '/']).next().unwrap_or_default().to_owned(),
-            _ => leaf.text.trim().to_ascii_lowercase(),
-        };
         let stored: Vec<String> = stored.xml()?.leaves().into_iter().map(essence).collect();
-        let is_missing =
-            |leaf: &&Element| !matches!(leaf.text.as_str(), "false" | "0") && !stored.contains(&essence(leaf));
+        let is_missing = |leaf: &&Element| is_significant(leaf) && !stored.contains(&essence(leaf));
         self.xml()?
             .leaves()
             .into_iter()
             .find(is_missing)
             .map(|leaf| leaf.name.clone())
     }
+
+    /// Whether `stored` may be this setting in a store's own form, in which rules can have generated IDs.
+    fn may_be_stored_as(&self, stored: Option<&Value>) -> bool {
+        let values = |document: &Element| {
+            let leaves = document.leaves().into_iter();
+            let chosen = leaves.filter(|leaf| is_significant(leaf) && !leaf.name.eq_ignore_ascii_case("id"));
+            let mut values: Vec<String> = chosen.map(essence).collect();
+            values.sort();
+            values
+        };
+        let documents = self.xml().zip(stored.and_then(Value::xml));
+        documents.is_some_and(|(wanted, stored)| values(wanted) == values(stored))
+            && self.missing_from(stored).is_none()
+    }
 }
 
-/// Replaces the name of a bucket in the resources of a policy.
-fn rename_bucket(policy: &str, from: &str, to: &str) -> String {
-    ["\"", "/", "\\/"].iter().fold(policy.to_owned(), |policy, end| {
-        policy.replace(&format!("arn:aws:s3:::{from}{end}"), &format!("arn:aws:s3:::{to}{end}"))
-    })
+/// The part of an element's text that all stores write alike.
+fn essence(leaf: &Element) -> String {
+    match leaf.name.as_str() {
+        "Date" => leaf.text.chars().take("2026-01-31".len()).collect(),
+        "KMSMasterKeyID" => leaf.text.rsplit([':', '/']).next().unwrap_or_default().to_owned(),
+        _ => leaf.text.trim().to_ascii_lowercase(),
+    }
+}
+
+/// Whether an element means something else than its absence.
+fn is_significant(leaf: &Element) -> bool {
+    !matches!(leaf.text.as_str(), "false" | "0")
 }
 
 impl Job {
     pub(crate) async fn mirror_settings(&self) -> Result<()> {
         for setting in NOT_COPIED {
-            // A key that may not read these cannot read the other settings either, which is reported.
-            if Value::of(&self.source_setting(setting).await?).is_some() {
-                self.lose_setting(setting, "refers to the source's provider, and is never copied");
+            match self.source_setting(setting).await? {
+                // Trellis has none of these.
+                Reading::Denied(error) if !self.source.is_trellis() => self.lose_setting(setting, &error),
+                reading if Value::of(&reading).is_some() => {
+                    self.lose_setting(setting, "refers to the source's provider, and is never copied");
+                }
+                Reading::Present(..) | Reading::Absent | Reading::Unsupported | Reading::Denied(_) => {}
             }
+        }
+        // The state that a listing suggests is wrong if it is suspended, or if no version has been written yet.
+        if let Reading::Denied(error) = self.source_setting(VERSIONING).await? {
+            self.lose_unless_recorded(VERSIONING, &error);
         }
         self.report_source_marks();
         self.mirror_suspension().await?;
@@ -270,6 +296,9 @@ impl Job {
             self.conflict(None, VERSIONING.query);
             return Ok(());
         } else if self.wanted_versioning() == Versioning::Enabled {
+            if destination.versioning == Versioning::Suspended {
+                self.fail_verification("versioning is suspended in the destination");
+            }
             self.resume_versioning().await?;
             self.record_copy(subject, Some(&"Enabled"));
             return Ok(());
@@ -287,7 +316,9 @@ impl Job {
             && !self.may_replace(subject, Some(&"Enabled"))
         {
             self.conflict(None, VERSIONING.query);
-        } else if !self.options().dry_run {
+        } else if self.options().dry_run {
+            self.fail_verification("versioning is not suspended in the destination");
+        } else {
             self.record_attempt(subject, Some(&"Suspended"));
             match destination.try_write(destination.put_versioning("Suspended")).await? {
                 Some(error) => self.lose_setting(VERSIONING, &error),
@@ -295,6 +326,12 @@ impl Job {
             }
         }
         Ok(())
+    }
+
+    /// A policy of the source, with the destination's name in its resources.
+    fn rename_in_policy(&self, text: &str) -> String {
+        let original_name = self.source_record().map_or(&self.source.name, |record| &record.bucket);
+        policy::rename_bucket(text, original_name, &self.destination.name)
     }
 
     /// Returns whether the destination has the source's value afterwards, or needs none.
@@ -331,11 +368,16 @@ impl Job {
             Some(Value::Xml(rules)) if is_lifecycle && !self.is_restore() => {
                 Some(Value::Xml(lifecycle::for_mirror(&rules)))
             }
-            Some(Value::Json(policy)) => Some(Value::Json(rename_bucket(
-                &policy,
-                self.source_record().map_or(&self.source.name, |record| &record.bucket),
-                &destination.name,
-            ))),
+            Some(Value::Json(text)) => {
+                let text = self.rename_in_policy(&text);
+                let parsed = serde_json::from_str(&text).unwrap_or_default();
+                if self.would_publish(&parsed).await? {
+                    self.lose_public_policy();
+                    policy::only_denials(parsed).map(|denials| Value::Json(denials.to_string()))
+                } else {
+                    Some(Value::Json(text))
+                }
+            }
             value => value,
         };
         let subject = Subject::Setting(setting.query);
@@ -364,11 +406,10 @@ impl Job {
             return Ok(false);
         }
         if options.dry_run {
-            // The destination may hold the same value in its own form.
-            let is_missing = wanted
-                .as_ref()
-                .is_none_or(|wanted| wanted.missing_from(existing.as_ref()).is_some());
-            self.session.count(|counts| counts.settings += u64::from(is_missing));
+            let is_stored = wanted.is_some_and(|wanted| wanted.may_be_stored_as(existing.as_ref()));
+            if !is_stored {
+                self.session.count(|counts| counts.settings += 1);
+            }
             return Ok(true);
         }
         let call = match (&wanted, &original) {

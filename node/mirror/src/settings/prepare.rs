@@ -52,8 +52,9 @@ impl Job {
             self.mirror_setting(ENCRYPTION).await?;
         }
         // This comes first, because it can keep objects with a public ACL private.
-        Box::pin(self.mirror_block()).await?;
-        Box::pin(self.mirror_implicit_settings()).await
+        self.previews_block = Box::pin(self.mirror_block()).await? && self.options().dry_run;
+        Box::pin(self.mirror_implicit_settings()).await?;
+        Box::pin(self.find_missing_restriction()).await
     }
 
     /// Whether the source, or the origin of a backup, has Object Lock.
@@ -67,6 +68,7 @@ impl Job {
 
     pub(crate) async fn create_bucket(&mut self) -> Result<()> {
         if self.options().dry_run {
+            self.fail_verification("the destination does not have the bucket");
             self.destination.content_addressing = self.source.content_addressing.clone();
             return Ok(());
         }
@@ -115,6 +117,7 @@ impl Job {
         let obstacle = if !destination.lists_versions {
             Some("the destination does not support versioning".to_owned())
         } else if self.options().dry_run {
+            self.fail_verification("the destination does not have versioning");
             None
         } else {
             self.record_copy(Subject::Setting(VERSIONING.query), Some(&"Enabled"));
@@ -138,6 +141,7 @@ impl Job {
         let obstacle = if !destination.is_versioned() {
             Some("the destination has no versioning, and so no Object Lock".to_owned())
         } else if self.options().dry_run {
+            self.fail_verification("the destination does not have Object Lock");
             None
         } else {
             self.resume_versioning().await?;

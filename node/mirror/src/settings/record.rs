@@ -41,6 +41,9 @@ pub(super) struct Record {
     pub(super) origin: BTreeSet<String>,
     /// The documents by their query parameters: null if a setting is not configured, and missing if it is unknown.
     pub(super) settings: BTreeMap<String, Option<String>>,
+    /// The query parameters of the settings that the last run was not allowed to read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) denied: BTreeSet<String>,
     pub(super) transition_minimum_size: Option<String>,
     pub(super) content_addressing: Option<String>,
     /// Whether the settings that an earlier mirror applied to this bucket have been removed.
@@ -52,6 +55,9 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn read(&self, setting: Subresource) -> Reading {
         let text = match self.settings.get(setting.query) {
+            None if self.denied.contains(setting.query) => {
+                return Reading::Denied("not in the backup, whose key was not allowed to read it".to_owned());
+            }
             None => return Reading::Unsupported,
             Some(None) => return Reading::Absent,
             Some(Some(text)) => text,

@@ -6,18 +6,18 @@ use super::restores::with_settings;
 use super::support::{Fault, Store, complete, losses, mirror, options, rerun, with};
 use crate::Loss;
 
-const BLOCK: &str = "publicAccessBlock";
-const DEFAULT: &[&str] = &["BlockPublicAcls", "IgnorePublicAcls"];
-const IGNORING: &[&str] = &["IgnorePublicAcls"];
-const ALL: &[&str] = &[
+pub(super) const BLOCK: &str = "publicAccessBlock";
+pub(super) const DEFAULT: &[&str] = &["BlockPublicAcls", "IgnorePublicAcls"];
+pub(super) const IGNORING: &[&str] = &["IgnorePublicAcls"];
+pub(super) const ALL: &[&str] = &[
     "BlockPublicAcls",
     "IgnorePublicAcls",
     "BlockPublicPolicy",
     "RestrictPublicBuckets",
 ];
-const PUBLIC: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
+pub(super) const PUBLIC: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
 
-async fn set_block(store: &Store, settings: &[&str]) {
+pub(super) async fn set_block(store: &Store, settings: &[&str]) {
     let elements: Vec<String> = settings.iter().map(|name| format!("<{name}>true</{name}>")).collect();
     let root = "PublicAccessBlockConfiguration";
     store

@@ -146,7 +146,7 @@ async fn corrupt_content_is_never_stored_unless_that_loss_is_accepted() {
         verify,
     )
     .await;
-    assert_eq!(report.failure_count, 3, "{report:#?}");
+    assert_eq!((report.failure_count, report.counts.verified), (3, 0), "{report:#?}");
 }
 
 #[tokio::test]

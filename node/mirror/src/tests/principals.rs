@@ -179,6 +179,9 @@ async fn policy_with_a_byte_order_mark_is_backed_up_and_mirrored() {
     assert!(disk.restore(1, with_settings(), &source, options()).await.complete);
 
     let copy = Store::start("copy").await;
+    // The public ACL waits for the policy's denial.
+    let report = super::support::rerun(&source, &copy, options()).await;
+    assert_eq!(super::support::losses(&report), ["acls"]);
     super::support::complete(&source, &copy, options()).await;
     assert_eq!(copy.foreign_statuses("secret").await, [200, 403]);
 }

@@ -143,6 +143,15 @@ impl Store {
         store
     }
 
+    /// Creates another bucket, which has an object unless `is_empty`.
+    pub(super) async fn add_bucket(&self, name: &str, is_empty: bool) {
+        let call = Call::new("a test request", Method::PUT, name);
+        self.s3.send(call.clone()).await.unwrap();
+        if !is_empty {
+            self.s3.send(call.key("own")).await.unwrap();
+        }
+    }
+
     pub(super) fn with_ledger(&self, options: Options) -> Options {
         let ledger_directory = Some(self.ledgers.path().to_owned());
         Options {
@@ -352,6 +361,10 @@ pub(super) enum Fault {
     Corrupt,
     /// Responds with a listing that has no versions.
     EmptyListing,
+    /// Responds with this document.
+    Respond(&'static str),
+    /// Sets this header in the response.
+    Header(&'static str, &'static str),
     /// Responds with 400, this code and this message.
     BadRequest(&'static str, &'static str),
     /// Omits checksums, the number of tags and the headers of Trellis from the response.
@@ -396,6 +409,9 @@ impl Proxy {
         if let Fault::Reject(status) = fault {
             return error(status);
         }
+        if let Fault::Respond(document) = fault {
+            return Ok(Response::new(Full::from(document)));
+        }
         if fault == Fault::EmptyListing {
             let listing = "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>";
             return Ok(Response::new(Full::from(listing)));
@@ -421,6 +437,9 @@ impl Proxy {
         {
             body = resolved.policy.into_bytes();
             head.headers.insert("content-length", body.len().into());
+        }
+        if let Fault::Header(name, value) = fault {
+            head.headers.insert(name, value.parse().unwrap());
         }
         if let Fault::Minio(origin) = fault {
             head.headers.insert("server", "MinIO".parse().unwrap());

@@ -162,7 +162,8 @@ impl WriteRequest {
             Loss::Headers => !std::mem::take(&mut attributes.headers).is_empty(),
             Loss::Checksums => attributes.checksum.take().is_some() || std::mem::take(&mut self.allows_trailers),
             Loss::Parts => std::mem::take(&mut self.keeps_parts),
-            Loss::Versions
+            Loss::Buckets
+            | Loss::Versions
             | Loss::OlderVersions
             | Loss::ModificationTimes
             | Loss::Keys

@@ -103,6 +103,16 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
 }
 
 #[test]
+fn inspected_alias_reveals_the_name_of_its_bucket() {
+    let node = Node::start();
+    node.run("bucket alias photos pictures");
+    for (headers, name) in [(&[("x-trellis-inspect", "true")][..], Some("photos")), (&[], None)] {
+        let response = node.s3.send_with(&node.owner, "HEAD /pictures", headers, "");
+        assert_eq!(response.header("x-trellis-bucket-name"), name);
+    }
+}
+
+#[test]
 fn rerun_compares_only_the_versions_that_have_changed() {
     for is_versioned in [false, true] {
         let node = Node::start();
@@ -179,11 +189,13 @@ fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code()
         text.contains("3 versions copied") && text.ends_with("--accept-loss modification-times\n"),
         "{text}"
     );
-    assert!(
-        mirror(&node, "owner/photos owner/first --accept-loss modification-times")
-            .status
-            .success()
+    let output = mirror(
+        &node,
+        "owner/photos owner/first --accept-loss modification-times --quick",
     );
+    let text = String::from_utf8(output.stdout).unwrap();
+    let conclusion = "Apart from the accepted losses, the mirror is complete, except that --quick has not compared";
+    assert!(output.status.success() && text.contains(conclusion), "{text}");
 
     node.run("key allow owner --operator");
     for copied in [3, 0] {

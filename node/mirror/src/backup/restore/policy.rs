@@ -12,13 +12,14 @@ use trellis_s3api::object::import::{INSPECT, ResolvedPolicy};
 use super::Restore;
 use super::key_names::{KeyNames, rejected_principal};
 use super::plan::Stage;
-use super::statements::{absent_names, denials, interim, is_denial, only_denials, statements, without};
+use super::statements::{absent_names, denials, interim, is_denial, statements, without};
 use crate::backup::entry::StoredBucket;
 use crate::bucket::{Bucket, Reading};
 use crate::client::{Call, Client};
 use crate::error::Result;
 use crate::job::Job;
 use crate::principals;
+use crate::settings::policy::only_denials;
 use crate::settings::{POLICY, WEBSITE};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -220,8 +221,29 @@ impl Policy {
         Ok([&self.wanted, &self.original, &exempting].into_iter().any(is_present))
     }
 
-    /// Gives the destination the policy of this stage. An interim policy replaces the final one only if the run overwrites.
+    /// Gives the destination the policy of this stage, without the grants that only the snapshot's block overrides.
     pub(super) async fn apply(&self, job: &Job, stage: Stage) -> Result<Option<Obstacle>> {
+        let wanted = self.wanted.clone().unwrap_or_default();
+        if !job.would_publish(&wanted).await? {
+            return self.apply_unrestricted(job, stage).await;
+        }
+        // An earlier stage can precede the block.
+        if stage == Stage::Final {
+            job.lose_public_policy();
+        }
+        let denials = only_denials(wanted);
+        let restricted = Policy {
+            wanted: denials.clone(),
+            original: denials,
+            original_text: None,
+            key_names: KeyNames(self.key_names.0.clone()),
+            has_current_ids: self.has_current_ids,
+        };
+        Box::pin(restricted.apply_unrestricted(job, stage)).await
+    }
+
+    /// An interim policy replaces the final one only if the run overwrites.
+    async fn apply_unrestricted(&self, job: &Job, stage: Stage) -> Result<Option<Obstacle>> {
         let (reading, existing) = self.read_existing(job).await?;
         if let Some(obstacle) = reading.obstacle() {
             return Ok(self.wanted.as_ref().map(|_| Obstacle::Rejection(obstacle)));

@@ -78,7 +78,13 @@ impl Restore {
                 }
                 return Ok(false);
             }
-            Step::CheckRestrictions => target.job.lacks_restrictions = self.lacks_restrictions(target).await?,
+            Step::CheckRestrictions => {
+                target.job.lacks_restrictions = self.lacks_restrictions(target).await?;
+                // Accepting the loss of the block must not publish objects. Otherwise, all grants wait for a rerun.
+                if !target.job.lacks_restrictions {
+                    target.job.find_missing_restriction().await?;
+                }
+            }
             Step::CheckCurrentRules => self.check_current_rules(target).await?,
             Step::ResumeVersioning => job.resume_versioning().await?,
             Step::Acl => job.mirror_bucket_acl().await?,

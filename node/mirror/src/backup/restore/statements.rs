@@ -23,13 +23,6 @@ pub(super) fn is_denial(statement: &Value) -> bool {
     statement["Effect"] == "Deny"
 }
 
-pub(super) fn only_denials(mut policy: Value) -> Option<Value> {
-    let denials: Vec<Value> = statements(&policy).into_iter().filter(is_denial).collect();
-    let has_denials = !denials.is_empty();
-    policy["Statement"] = denials.into();
-    has_denials.then_some(policy)
-}
-
 /// The principals of a policy that another one does not have.
 pub(super) fn absent_names(policy: &Value, other: Option<&Value>) -> BTreeSet<String> {
     &principals::names(policy) - &other.map(principals::names).unwrap_or_default()

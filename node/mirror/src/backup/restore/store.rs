@@ -125,7 +125,9 @@ impl Restore {
         let gets_settings = is_created || self.scope.with_settings;
         let mut bucket = stored.clone();
         let block = match bucket.settings.get_mut(PUBLIC_ACCESS_BLOCK.query) {
-            Some(block) if gets_settings => settings::relax_block(&mut block.body, &destination).await?,
+            Some(block) if gets_settings && !block.body.is_empty() => {
+                settings::relax_block(&mut block.body, &destination).await?
+            }
             Some(_) | None => None,
         };
         let view = Arc::new(View {

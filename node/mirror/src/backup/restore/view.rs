@@ -18,6 +18,7 @@ use crate::bucket::CONTENT_ADDRESSED;
 use crate::client::{Call, Download, StoredBody, header};
 use crate::error::{Error, Rejection, Result};
 use crate::listing::NULL_VERSION;
+use crate::settings::PUBLIC_ACCESS_BLOCK;
 use crate::xml::{Element, format_time};
 
 const CUSTOMER_KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
@@ -102,6 +103,14 @@ impl View {
                     self.response(&headers, String::new(), None)
                 }
                 "ListObjectVersions" => self.xml("ListVersionsResult", self.list(call).unwrap_or_default()),
+                "GetPublicAccessBlock" if self.has_unknown_block() => {
+                    return Err(rejection(
+                        call,
+                        403,
+                        "AccessDenied",
+                        "the backup's key was not allowed to read it",
+                    ));
+                }
                 _ => self.document(call, &self.bucket.lock().settings),
             });
         }
@@ -147,6 +156,12 @@ impl View {
         })
     }
 
+    /// Whether the backup could not read the public access block. Taking that for its absence could publish objects.
+    fn has_unknown_block(&self) -> bool {
+        let bucket = self.bucket.lock();
+        (bucket.settings.get(PUBLIC_ACCESS_BLOCK.query)).is_some_and(|block| block.body.is_empty())
+    }
+
     /// A page of the versions of the key that equals the prefix, newest first.
     fn list(&self, call: &Call) -> Option<Vec<Element>> {
         let history = self.keys.lock().get(&parameter(call, "prefix")?).cloned()?;
@@ -182,6 +197,17 @@ impl View {
     }
 }
 
+fn rejection(call: &Call, status: u16, code: &str, message: &str) -> Error {
+    Error::Rejected(Box::new(Rejection {
+        profile: "the snapshot".to_owned(),
+        operation: call.operation,
+        status,
+        code: code.to_owned(),
+        message: message.to_owned(),
+        region: None,
+    }))
+}
+
 fn parameter(call: &Call, name: &str) -> Option<String> {
     let (_, value) = call.parameters.iter().find(|(parameter, _)| *parameter == name)?;
     Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
@@ -191,14 +217,12 @@ fn parameter(call: &Call, name: &str) -> Option<String> {
 fn object_headers(call: &Call, version: &StoredVersion) -> Result<(Headers, Range<u64>)> {
     // The stored content does not need the SSE-C key, but the copy must be encrypted with the same key.
     if version.headers.get(CUSTOMER_KEY_MD5).map(String::as_str) != header(&call.headers, CUSTOMER_KEY_MD5) {
-        return Err(Error::Rejected(Box::new(Rejection {
-            profile: "the snapshot".to_owned(),
-            operation: call.operation,
-            status: 400,
-            code: "InvalidRequest".to_owned(),
-            message: "the object has another SSE-C key".to_owned(),
-            region: None,
-        })));
+        return Err(rejection(
+            call,
+            400,
+            "InvalidRequest",
+            "the object has another SSE-C key",
+        ));
     }
     let range = requested_range(call, version).unwrap_or(0..version.size);
     let properties = [
