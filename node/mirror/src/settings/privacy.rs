@@ -45,8 +45,9 @@ impl Job {
         } else if source.ignore_acls {
             Some(Restriction::Block)
         } else if self.is_restore() {
-            // A restore writes the denials before the objects.
-            None
+            // A restore writes the denials before the objects, unless the backup could not read them.
+            let is_unknown = matches!(self.source_setting(POLICY).await?, Reading::Denied(_));
+            is_unknown.then_some(Restriction::Denials)
         } else {
             self.lacks_denials().await?.then_some(Restriction::Denials)
         };
@@ -86,8 +87,8 @@ impl Job {
             }
             // Revoking the grants of earlier copies would close a public bucket until the next run.
             Some(Restriction::Denials) => {
-                let detail = "a public ACL is copied only once the destination has the Deny statements of the source's \
-                              policy; run the command again after the policy has been copied";
+                let detail = "a public ACL is copied only if the source's policy is known, and the destination has its \
+                              Deny statements; run the command again after the policy has been copied";
                 self.lose(Loss::Acls, key, detail.to_owned());
                 None
             }

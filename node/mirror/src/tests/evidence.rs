@@ -7,6 +7,7 @@ use hyper::Method;
 use serde_json::json;
 use trellis_locks::Mutex;
 
+use super::disk::{Disk, all_buckets};
 use super::restores::policy;
 use super::support::{Fault, Store, complete, losses, mirror, options, rerun, with};
 use super::{LEGAL_HOLD, SETTINGS, stores};
@@ -97,6 +98,11 @@ async fn tags_and_locks_that_are_denied_for_only_one_object_are_reported() {
         let report = mirror(&profile, &Store::start("destination").await.profile, options).await;
         assert_eq!(losses(&report), ["tags", "locks"]);
     }
+
+    let disk = Disk::new().await;
+    let repository = disk.open(with(|options| options.concurrency = 1)).await;
+    repository.create(&all_buckets(&source.profile, 1)).await;
+    assert_eq!(losses(&repository.report()), ["tags", "locks"]);
 }
 
 #[tokio::test]

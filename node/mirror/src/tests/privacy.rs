@@ -209,3 +209,20 @@ async fn public_acls_wait_for_the_denials_of_the_policy() {
     assert_eq!(losses(&rerun(&source, &destination, options()).await), ["acls"]);
     assert_eq!(destination.foreign_statuses("a").await, [200, 200]);
 }
+
+#[tokio::test]
+async fn snapshot_without_its_policy_restores_no_public_acl() {
+    let source = Store::with_bucket("source", false).await;
+    source.put("a", &PUBLIC, "a").await;
+    let denied = source.behind_proxy(|_, uri| Fault::Reject(403).only_if(uri.ends_with("?policy")));
+    let disk = Disk::new().await;
+    let repository = disk.open(without_block()).await;
+    assert!(repository.create(&all_buckets(&denied.await, 1)).await.is_some());
+    drop(repository);
+
+    let destination = Store::with_bucket("destination", false).await;
+    let report = disk.restore(1, with_settings(), &destination, without_block()).await;
+    assert_eq!(destination.text("a", &[]).await, "a", "{report:#?}");
+    assert_eq!(destination.foreign_statuses("a").await, PRIVATE, "{report:#?}");
+    assert!(losses(&report).contains(&"acls"), "{report:#?}");
+}

@@ -346,11 +346,14 @@ impl Reader {
         previous: Option<&StoredVersion>,
         stored: &mut StoredVersion,
     ) -> Result<()> {
-        if !*self
-            .has_permissions
-            .get_or_try_init(|| self.check_permissions(version))
-            .await?
-        {
+        // A node of 0.6.0 does not report that it withholds attributes, so one object of each bucket is always checked.
+        let check = || self.check_permissions(version);
+        let has_permissions = if attributes.may_be_withheld {
+            check().await?
+        } else {
+            *self.has_permissions.get_or_try_init(check).await?
+        };
+        if !has_permissions {
             stored.token = None;
         }
         let mut has_read = false;

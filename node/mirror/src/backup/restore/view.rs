@@ -18,7 +18,7 @@ use crate::bucket::CONTENT_ADDRESSED;
 use crate::client::{Call, Download, StoredBody, header};
 use crate::error::{Error, Rejection, Result};
 use crate::listing::NULL_VERSION;
-use crate::settings::PUBLIC_ACCESS_BLOCK;
+use crate::settings::{POLICY, PUBLIC_ACCESS_BLOCK};
 use crate::xml::{Element, format_time};
 
 const CUSTOMER_KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
@@ -103,7 +103,7 @@ impl View {
                     self.response(&headers, String::new(), None)
                 }
                 "ListObjectVersions" => self.xml("ListVersionsResult", self.list(call).unwrap_or_default()),
-                "GetPublicAccessBlock" if self.has_unknown_block() => {
+                _ if self.is_unknown_restriction(call) => {
                     return Err(rejection(
                         call,
                         403,
@@ -156,10 +156,19 @@ impl View {
         })
     }
 
-    /// Whether the backup could not read the public access block. Taking that for its absence could publish objects.
-    fn has_unknown_block(&self) -> bool {
+    /// Whether the call requests a policy or a public access block that the backup could not read. Taking that for its
+    /// absence could publish objects.
+    fn is_unknown_restriction(&self, call: &Call) -> bool {
         let bucket = self.bucket.lock();
-        (bucket.settings.get(PUBLIC_ACCESS_BLOCK.query)).is_some_and(|block| block.body.is_empty())
+        let is_unknown = |query| {
+            bucket
+                .settings
+                .get(query)
+                .is_some_and(|document| document.body.is_empty())
+        };
+        [POLICY.query, PUBLIC_ACCESS_BLOCK.query]
+            .into_iter()
+            .any(|query| parameter(call, query).is_some() && is_unknown(query))
     }
 
     /// A page of the versions of the key that equals the prefix, newest first.
