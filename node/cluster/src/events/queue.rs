@@ -86,6 +86,8 @@ pub struct Queue {
     /// The changes whose outcome was never reported, and must be looked up.
     unresolved: Mutex<Vec<(u64, ChangeIntent)>>,
     pending: Mutex<PendingIndex>,
+    /// The number of stored events whose webhook is not in the configuration.
+    unconfigured: u64,
 }
 
 /// The queue of one webhook.
@@ -118,13 +120,14 @@ impl Queue {
             };
             (outbox.webhook.name.clone(), outbox)
         };
-        let queue = Queue {
+        let mut queue = Queue {
             env,
             rows,
             last_number: AtomicU64::new(0),
             outboxes: webhooks.into_iter().map(outbox).collect_tree(),
             unresolved: Mutex::default(),
             pending: Mutex::default(),
+            unconfigured: 0,
         };
         let (mut from, mut unconfigured, mut unreadable) = (vec![EVENTS], 0_u64, 0_u64);
         loop {
@@ -170,6 +173,7 @@ impl Queue {
                 Some(_) | None => break,
             }
         }
+        queue.unconfigured = unconfigured;
         if unconfigured > 0 {
             tracing::warn!(
                 events = unconfigured,
@@ -191,9 +195,9 @@ impl Queue {
     }
 
     /// The number of events that this node has yet to deliver, including the changes whose outcome is unknown. Events for
-    /// webhooks that were removed from the configuration are never delivered, and do not count.
+    /// a webhook that was removed from the configuration count too, because they are delivered if it is restored.
     pub fn undelivered(&self) -> u64 {
-        if self.is_idle() { 0 } else { self.pending().count() }
+        self.pending().count() + self.unconfigured
     }
 
     /// Durably records that a change is about to be made. Webhooks whose queue is full for the bucket are skipped.

@@ -66,7 +66,8 @@ fn summary(reply: Option<&HandoverReply>, nodes: &[NodeStatus]) -> String {
         }
         None | Some(0) => {}
         Some(count) => reasons.push(format!(
-            "it has yet to deliver {count} of its events (`trellis webhook list` on that node shows why)"
+            "it has yet to deliver {count} of its events (`trellis webhook list` on that node shows why; if their \
+             webhook is missing there, restore it in the configuration)"
         )),
     }
     format!(

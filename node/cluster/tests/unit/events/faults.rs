@@ -181,6 +181,8 @@ async fn loss_is_a_fault_for_a_day_even_after_a_restart() {
 
     let queue = fixture.open();
     assert_eq!(queue.undelivered(), 2);
+    let without_webhook = Queue::open(Env::real(), queue.rows.clone(), Vec::new()).unwrap();
+    assert_eq!(without_webhook.undelivered(), 2);
     fixture.advance(24 * HOUR).await;
     assert!(has_lost(&queue));
     fixture.advance(MINUTE).await;
