@@ -13,7 +13,7 @@ use super::disk::{Disk, all_buckets, files};
 use super::nights::corrupt;
 use super::snapshots::fill;
 use super::support::{Fault, Store, losses, options};
-use crate::backup::{CheckReport, Damage, Retention, Scope, Selector};
+use crate::backup::{CheckReport, Damage, Place, Retention, Scope, Selector};
 
 const OBJECT_BYTES: usize = 100_000;
 /// Admits the sample, which is one pack and the catalogue.
@@ -188,4 +188,27 @@ async fn existing_file_is_compared_by_content_even_if_its_entry_has_no_hash() {
     fs::write(&path, "content 9").unwrap();
     fs::File::open(&path).unwrap().set_modified(time).unwrap();
     assert_eq!(losses(&restore().await), ["conflicts"]);
+}
+
+#[tokio::test]
+async fn unfinished_restore_names_the_damage_of_its_snapshot() {
+    let (disk, source) = fill(false, 0).await;
+    source.put("a", &[], &"a".repeat(OBJECT_BYTES)).await;
+    let root = disk.path("files");
+    let start = async || {
+        let backup = disk.open(options()).await;
+        let selector = Selector::Newest;
+        let restore = backup.select(&selector, Scope::default(), |_| ()).await.unwrap();
+        let place = Place::Directory(&root);
+        let checked = backup.check_unfinished(&restore, &selector, place).await;
+        checked.map(|unfinished| unfinished.start())
+    };
+    disk.create(&source, 1).await;
+    start().await.unwrap();
+    for pack in files(&disk.path("backup/packs")) {
+        fs::remove_file(pack).unwrap();
+    }
+    disk.create(&source, 2).await;
+    let error = start().await.unwrap_err().to_string();
+    assert!(error.contains("which is damaged"), "{error}");
 }

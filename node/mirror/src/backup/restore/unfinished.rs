@@ -67,12 +67,15 @@ impl Backup {
         if !matches!(selector, Selector::Id(_))
             && let Some(other) = earlier.iter().find(|other| **other != current)
         {
-            let list = self.repository.snapshots().await?;
+            let list = self.repository.snapshots_with_damage().await?;
             let switch = format!(
                 "--at {current} to restore the snapshot of {}, which may lack the objects that are still missing",
                 format_time(restore.summary.time_ms)
             );
             let choices = match list.snapshots.iter().find(|summary| summary.id == *other) {
+                Some(_) if list.damaged.contains(other) => {
+                    format!(", which is damaged; add {switch}, or --at {other} to try the damaged one again")
+                }
                 Some(summary) => format!(
                     " of {}; add --at {other} to continue it, or {switch}",
                     format_time(summary.time_ms)
