@@ -11,14 +11,24 @@ use crate::settings::Stores;
 /// Whether both stores have this bucket under another name too, which the run copies. Fails if that is proven only for the
 /// destination.
 pub(crate) fn is_alias(source: &Bucket, destination: &Bucket, stores: Stores<'_>) -> Result<bool> {
-    let Some(own_name) = &destination.alias_of else {
-        return Ok(false);
-    };
     let name = &source.name;
     // Only Garage lists aliases, each with its bucket's creation time in milliseconds. The times of other stores can be too
     // coarse to identify a bucket.
     let created = stores.source.get(name).filter(|time| !time.is_empty());
-    if source.dialect == Some(Dialect::Garage) && created.is_some() && created == stores.source.get(own_name) {
+    let created = created.filter(|_| source.dialect == Some(Dialect::Garage));
+    let Some(own_name) = &destination.alias_of else {
+        let mut others = stores.source.iter().filter(|(other, _)| *other != name);
+        if !destination.exists
+            && let Some((other, _)) = others.find(|(_, time)| Some(*time) == created)
+        {
+            source.client.session.note(&format!(
+                "{name} seems to be an alias of {other} in the source, but becomes a separate bucket, because the \
+                 destination has no such alias."
+            ));
+        }
+        return Ok(false);
+    };
+    if created.is_some() && created == stores.source.get(own_name) {
         let note = format!("{name} is an alias of {own_name} in both stores, so the bucket is copied only once.");
         source.client.session.note(&note);
         return Ok(true);

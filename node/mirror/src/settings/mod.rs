@@ -351,7 +351,8 @@ impl Job {
         let is_implicit = leaves_minio && setting.query == CORS.query;
         let may_remove = options.delete && !options.backup && REMOVABLE.contains(&setting.query) && !is_implicit;
         let may_remove = (may_remove || (is_lifecycle && options.backup)) && !matches!(original, Reading::Unsupported);
-        if value.is_none() && !may_remove {
+        let lacks_policy = setting.query == POLICY.query && matches!(original, Reading::Absent);
+        if value.is_none() && !may_remove && !lacks_policy {
             return Ok(true);
         }
         let reading = destination.read(setting, None).await?;
@@ -378,6 +379,11 @@ impl Job {
                     Some(Value::Json(text))
                 }
             }
+            // The source has become private, so an earlier copy of its policy must not keep the destination public.
+            None if !may_remove => match self.copied_public_policy(existing.as_ref()) {
+                Some(copy) => policy::only_denials(copy).map(|denials| Value::Json(denials.to_string())),
+                None => return Ok(true),
+            },
             value => value,
         };
         let subject = Subject::Setting(setting.query);

@@ -9,6 +9,7 @@ use super::{POLICY, PUBLIC_ACCESS_BLOCK, Value, block};
 use crate::bucket::Reading;
 use crate::error::Result;
 use crate::job::Job;
+use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::object::acl::{Grant, Grants};
 
@@ -102,6 +103,14 @@ impl Job {
         }
         let [source, destination] = self.blocks().await?;
         Ok(source.restrict_buckets && !destination.restrict_buckets)
+    }
+
+    /// The destination's policy, if it is public and an earlier run has copied it.
+    pub(super) fn copied_public_policy(&self, existing: Option<&Value>) -> Option<Json> {
+        let bytes = existing?.to_bytes();
+        let policy = serde_json::from_slice(&bytes).ok()?;
+        let is_copy = self.is_recorded(Subject::Setting(POLICY.query), Some(&bytes));
+        (is_copy && policy::is_public(&policy, &self.destination.name)).then_some(policy)
     }
 
     /// Reports that a policy which [would publish](Job::would_publish) the copy keeps only its `Deny` statements. The block

@@ -92,3 +92,13 @@ async fn alias_is_skipped_only_if_it_is_one_in_both_stores() {
         }
     }
 }
+
+#[tokio::test]
+async fn alias_that_the_destination_lacks_is_copied_with_a_note() {
+    let (source, destination) = stores(false).await;
+    source.add_bucket("www", false).await;
+    let garage = source.behind_proxy(source_fault(true, listing!("photos" "001", "www" "001")));
+    let report = mirror(&garage.await, &destination.profile, options()).await;
+    assert_eq!(report.counts.buckets, 2, "{report:#?}");
+    assert!(has_note(&report, "www seems to be an alias of photos"), "{report:#?}");
+}

@@ -226,3 +226,22 @@ async fn snapshot_without_its_policy_restores_no_public_acl() {
     assert_eq!(destination.foreign_statuses("a").await, PRIVATE, "{report:#?}");
     assert!(losses(&report).contains(&"acls"), "{report:#?}");
 }
+
+#[tokio::test]
+async fn copy_of_a_public_policy_is_withdrawn_with_the_original() {
+    let source = Store::with_bucket("source", false).await;
+    source.put("a", &[], "a").await;
+    let destination = Store::start("destination").await;
+    let public = policy(&[statement("Allow", "*")]);
+    source.set("", "policy", &public).await;
+    complete(&source, &destination, options()).await;
+    assert_eq!(destination.foreign_statuses("a").await, [200, 200]);
+    source.send("DELETE", "", &[("policy", "")], &[], "").await;
+    complete(&source, &destination, options()).await;
+    assert_eq!(destination.foreign_statuses("a").await, PRIVATE);
+
+    // A policy that a client of the destination has set is no copy.
+    destination.set("", "policy", &public).await;
+    complete(&source, &destination, options()).await;
+    assert_eq!(destination.foreign_statuses("a").await, [200, 200]);
+}

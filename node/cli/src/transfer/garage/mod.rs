@@ -184,7 +184,7 @@ impl Inventory {
         let index = self.keys.iter().position(|key| key.access_key_id == id);
         let index =
             index.ok_or_else(|| format!("Garage has no key with the ID {id:?}; `garage key list` shows the IDs"))?;
-        let obstacles = source_key::obstacles(&self.keys[index], &self.buckets);
+        let obstacles = source_key::obstacles(&self.keys[index], &self.keys, &self.buckets);
         let mut advice = source_key::advice(id, &obstacles);
         // The key is about to own every bucket, which is no permission to carry over.
         if id != owner {

@@ -1,5 +1,7 @@
 //! Checks that one Garage key reaches every bucket, because Garage has no root key with which a mirror could.
 
+use trellis_admin::bucket_name;
+
 use super::{Bucket, Key, own_name, valid_names};
 
 /// A reason why a mirror would omit a bucket or its settings.
@@ -9,11 +11,17 @@ pub(super) struct Obstacle {
     command: String,
 }
 
-pub(super) fn obstacles(key: &Key, buckets: &[Bucket]) -> Vec<Obstacle> {
+pub(super) fn obstacles(key: &Key, keys: &[Key], buckets: &[Bucket]) -> Vec<Obstacle> {
     let id = &key.access_key_id;
     let mut obstacles = Vec::new();
     for bucket in buckets {
         let name = own_name(&bucket.global_aliases).unwrap_or(&bucket.id);
+        if own_name(&bucket.global_aliases).is_none() {
+            obstacles.push(Obstacle {
+                warning: format!("the mirror cannot copy bucket {name} without a global alias"),
+                command: format!("garage bucket alias {name} {}", free_name(bucket, keys, buckets)),
+            });
+        }
         let granted = key.buckets.iter().find(|granted| granted.id == bucket.id);
         // Only an owner can read the CORS and website configurations.
         if !granted.is_some_and(|granted| granted.permissions.read && granted.permissions.owner) {
@@ -34,6 +42,17 @@ pub(super) fn obstacles(key: &Key, buckets: &[Bucket]) -> Vec<Obstacle> {
         }
     }
     obstacles
+}
+
+/// A global alias for a bucket that has none. If possible, it is a local alias, so that its application keeps working.
+fn free_name(bucket: &Bucket, keys: &[Key], buckets: &[Bucket]) -> String {
+    let grants = keys.iter().flat_map(|key| &key.buckets);
+    let mut aliases = grants
+        .filter(|grant| grant.id == bucket.id)
+        .flat_map(|grant| &grant.local_aliases);
+    let is_taken = |alias: &String| buckets.iter().any(|other| other.global_aliases.contains(alias));
+    let alias = aliases.find(|alias| bucket_name(alias).is_ok() && !is_taken(alias));
+    alias.cloned().unwrap_or_else(|| format!("bucket-{:.16}", bucket.id))
 }
 
 pub(super) fn advice(id: &str, obstacles: &[Obstacle]) -> String {
@@ -95,6 +114,19 @@ mod tests {
             assert_eq!(commands, command.as_slice());
             assert_eq!(description.omissions().len(), commands.len());
             assert_eq!(advice.contains("in every bucket"), command.is_none(), "{advice}");
+        }
+    }
+
+    #[test]
+    fn bucket_without_a_global_alias_gets_a_command_that_adds_one() {
+        for (local_alias, expected) in [("mine", "mine"), ("photos", "bucket-t")] {
+            let mut inventory = inventory(&[grant("p", "read owner", &[]), grant("t", "read owner", &[local_alias])]);
+            inventory.buckets[1].global_aliases.clear();
+            let (_, advice) = inventory.describe("admin", Some("GK1")).unwrap();
+            assert!(
+                advice.contains(&format!("garage bucket alias t {expected}")),
+                "{advice}"
+            );
         }
     }
 
