@@ -73,7 +73,10 @@ fn removed_node_has_not_handed_over_its_data_while_it_has_events() {
             .is_some_and(|summary| summary.contains(only_reason))
     });
     assert_eq!(removed()["is_empty"], false);
-    assert!(status(&["--config", &servers.config(2)]).contains("events-lost"));
+    // A removed node sends no notifications, so the others must know its problems.
+    for node in [1, 2] {
+        assert!(status(&["--config", &servers.config(node)]).contains("events-lost"));
+    }
 
     servers.run_on(2, &["webhook", "drop", "audit", "photos", "--all"]);
     first.wait_until("the node is empty", || removed()["is_empty"] == true);

@@ -252,13 +252,8 @@ impl AdminContext {
             && votes.readers.contains(&components.name.key);
         let others = self.other_problems(has_quorum, facts.needs_adoption).await;
         facts.problems.extend(others.into_iter().map(Diagnosis::from));
-        // The survey omits this node if it is not in the layout, but it still delivers its events.
-        if !redundancy.conditions.contains_key(&self.coordinator().me())
-            && let Some(queue) = self.store().events()
-        {
-            let problems = webhooks::problems(&status, &status.id, &queue.faults());
-            facts.problems.extend(problems.into_iter().map(Diagnosis::from));
-        }
+        let unsurveyed = Box::pin(self.unsurveyed_webhook_problems(&status, survey)).await;
+        facts.problems.extend(unsurveyed.into_iter().map(Diagnosis::from));
         status.overall = Assessment::evaluate(&status, facts);
         let warnings = status
             .overall

@@ -8,8 +8,10 @@ use trellis_spec::quorum::NodeId;
 use crate::status::context::AdminContext;
 use crate::status::local::no_role::NoRole;
 use crate::status::peers::links::node_id;
-use crate::status::verdict::node_label;
-use crate::status::{LinkState, NodeStatus};
+use crate::status::redundancy::survey::Survey;
+use crate::status::verdict::problem::Problem;
+use crate::status::verdict::{node_label, webhooks};
+use crate::status::{LinkState, NodeStatus, Status};
 
 /// A connected node that was removed from the layout, or this node if it keeps data that the owners have lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +30,7 @@ impl AdminContext {
         let nodes = self.nodes();
         let query = async |node: &NodeStatus| {
             let is_removed = node.no_role == Some(NoRole::Removed);
-            if node.state != LinkState::ThisNode && !(is_removed && node.state == LinkState::Connected) {
+            if !is_queried(node) {
                 return None;
             }
             let reply = query_handover(self.coordinator(), node_id(node)?).await;
@@ -44,6 +46,22 @@ impl AdminContext {
         let queries: Vec<_> = nodes.iter().map(query).collect();
         join_all(queries).await.into_iter().flatten().collect()
     }
+
+    /// The problems with the webhooks of the nodes that the survey omits, because they are not in the layout.
+    pub(crate) async fn unsurveyed_webhook_problems(&self, status: &Status, survey: &Survey) -> Vec<Problem> {
+        let query = async |node: &NodeStatus| {
+            let id = node_id(node).filter(|id| !survey.redundancy.conditions.contains_key(id))?;
+            let reply = query_handover(self.coordinator(), id).await?;
+            Some(webhooks::problems(status, &node.id, &reply.webhook_faults))
+        };
+        let queries: Vec<_> = status.nodes.iter().filter(|node| is_queried(node)).map(query).collect();
+        join_all(queries).await.into_iter().flatten().flatten().collect()
+    }
+}
+
+/// Whether this is the local node, or a removed one that is still connected.
+fn is_queried(node: &NodeStatus) -> bool {
+    node.state == LinkState::ThisNode || (node.no_role == Some(NoRole::Removed) && node.state == LinkState::Connected)
 }
 
 fn is_empty(reply: &HandoverReply) -> bool {

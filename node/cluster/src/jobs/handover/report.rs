@@ -11,6 +11,7 @@ use trellis_spec::quorum::NodeId;
 
 use crate::common::keyspace::PartitionEpoch;
 use crate::coordinator::Coordinator;
+use crate::events::WebhookFault;
 use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
 
 /// Why a node still has data that it no longer serves. The default is that it has none.
@@ -117,6 +118,9 @@ pub struct HandoverReply {
     /// The number of events that it has yet to deliver, and that no other node has. Version 0.6.0 omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undelivered_events: Option<u64>,
+    /// The faults of its webhooks, which no survey reports once it has left the layout. Version 0.6.0 omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub webhook_faults: Vec<WebhookFault>,
 }
 
 impl StatusServer<'_> {
@@ -126,6 +130,7 @@ impl StatusServer<'_> {
             handover: self.replica.private.get::<HandoverState>().report(newest),
             layout: Some(newest),
             undelivered_events: Some(self.replica.events.as_ref().map_or(0, |queue| queue.undelivered())),
+            webhook_faults: self.replica.events.iter().flat_map(|queue| queue.faults()).collect(),
         })
     }
 }
