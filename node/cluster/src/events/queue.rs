@@ -86,8 +86,8 @@ pub struct Queue {
     /// The changes whose outcome was never reported, and must be looked up.
     unresolved: Mutex<Vec<(u64, ChangeIntent)>>,
     pending: Mutex<PendingIndex>,
-    /// The number of stored events whose webhook is not in the configuration.
-    unconfigured: u64,
+    /// The number of stored events whose webhook is not in the configuration, or that this version cannot read.
+    stranded: u64,
 }
 
 /// The queue of one webhook.
@@ -127,7 +127,7 @@ impl Queue {
             outboxes: webhooks.into_iter().map(outbox).collect_tree(),
             unresolved: Mutex::default(),
             pending: Mutex::default(),
-            unconfigured: 0,
+            stranded: 0,
         };
         let (mut from, mut unconfigured, mut unreadable) = (vec![EVENTS], 0_u64, 0_u64);
         loop {
@@ -173,7 +173,7 @@ impl Queue {
                 Some(_) | None => break,
             }
         }
-        queue.unconfigured = unconfigured;
+        queue.stranded = unconfigured + unreadable;
         if unconfigured > 0 {
             tracing::warn!(
                 events = unconfigured,
@@ -197,7 +197,7 @@ impl Queue {
     /// The number of events that this node has yet to deliver, including the changes whose outcome is unknown. Events for
     /// a webhook that was removed from the configuration count too, because they are delivered if it is restored.
     pub fn undelivered(&self) -> u64 {
-        self.pending().count() + self.unconfigured
+        self.pending().count() + self.stranded
     }
 
     /// Durably records that a change is about to be made. Webhooks whose queue is full for the bucket are skipped.
