@@ -139,7 +139,9 @@ fn import_restores_a_lost_block_and_skips_other_files() {
     fs::rename(block_file(&data_dir, &content), block_file(disk.path(), &content)).unwrap();
     fs::write(block_file(disk.path(), "unreferenced"), "unreferenced").unwrap();
     fs::write(block_file(disk.path(), "intact"), "corrupt").unwrap();
-    let expected = json!({"restored": 1, "not_needed": 1, "unrecoverable": 0, "skipped_files": 1});
+    let expected = json!({
+        "restored": 1, "not_needed": 1, "unrecoverable": 0, "skipped_files": 1, "has_read_error": false,
+    });
     assert_eq!(query(&import), expected);
     assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
     assert_eq!(query(&import)["not_needed"], 2);

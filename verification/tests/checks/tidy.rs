@@ -10,7 +10,7 @@ const LONG_FILES: [(&str, &str); 1] = [("spec/src/flaw.rs", "it is one enum, wit
 
 /// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
 /// (`node/env/src/choices.rs`), so they cannot detect that such a field is lost.
-const SKIPPED_FIELD_FILES: [(&str, &str); 9] = [
+const SKIPPED_FIELD_FILES: [(&str, &str); 8] = [
     ("node/admin/src/error.rs", "the status is in the HTTP response"),
     (
         "node/admin/src/layout/staged.rs",
@@ -24,10 +24,6 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 9] = [
     (
         "node/cli/src/apply/file.rs",
         "the fields are derived after parsing, and nothing is serialised",
-    ),
-    (
-        "node/cli/src/repair/import_blocks.rs",
-        "the summary is only printed, and the field becomes the exit code",
     ),
     (
         "node/mirror/src/backup/repository/check.rs",

@@ -55,7 +55,6 @@ struct Summary {
     /// The files and directories that are corrupt or unreadable.
     skipped_files: u64,
     /// Whether any of them could not be read, and so may be intact.
-    #[serde(skip)]
     has_read_error: bool,
 }
 
