@@ -1,4 +1,4 @@
-//! Keeps private in the destination what is private in the source, although an ACL or the policy grants it to everyone.
+//! Omits the public grants that the source overrides, so that its private objects stay private in the destination.
 
 use serde::Serialize;
 use serde_json::Value as Json;

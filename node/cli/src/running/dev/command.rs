@@ -138,7 +138,7 @@ fn bypass_proxies(command: &mut Command, endpoint: &Uri) {
             .find(|hosts| !hosts.is_empty());
         let hosts = match inherited {
             None => host.to_owned(),
-            // The wildcard works only by itself.
+            // The wildcard has no effect in a list.
             Some(hosts) if hosts == "*" => hosts,
             Some(hosts) => format!("{hosts},{host}"),
         };
